@@ -54,7 +54,11 @@ export class NodeRecurring {
     // This is checked here, because the registration cannot fail the boot once it has had to wait for the database.
     requireExpressions(parts.annotated);
     const rules = new RuleCache();
-    this.#agreement = new ScheduleAgreement({ ...parts, rules });
+    this.#agreement = new ScheduleAgreement({
+      ...parts,
+      rules,
+      isPostponed: (id) => this.#postponed.has(id),
+    });
     this.#parts = { ...parts, rules, yielded: this.#agreement.yielded };
     this.#postponed = new PostponedSchedules(this.#parts, () => this.dueIn(0));
     this.#dormancy = new DormancyWatch(parts);
@@ -83,10 +87,11 @@ export class NodeRecurring {
     await this.#wake(until, saved);
     // If a schedule was due just before this node started, this node would count that run as missed. An older node can
     // still fire the run normally, so let the older nodes go first.
-    if (!(await this.#olderNodesRun(node).catch(() => false))) return;
-    this.#yieldMs = NEWCOMER_YIELDS_MS;
-    // The older nodes have no timer for a schedule that has just woken.
-    if (annotated.length > 0) notifyScheduleDue(messages);
+    const hasOlderNodes = await this.#olderNodesRun(node).catch(() => false);
+    if (hasOlderNodes) this.#yieldMs = NEWCOMER_YIELDS_MS;
+    // The older nodes have no timer for a schedule that has just woken. They must also learn of a change, so that they
+    // can undo it if this node leaves before their next heartbeat.
+    if (registration.hasChangedAny || (hasOlderNodes && annotated.length > 0)) notifyScheduleDue(messages);
   }
 
   /**

@@ -35,6 +35,10 @@ export class PostponedSchedules {
     this.#planRetry();
   }
 
+  has(id: string): boolean {
+    return this.#ids.has(id);
+  }
+
   startAs(node: NodeRef): void {
     this.#node = node;
     this.#planRetry();

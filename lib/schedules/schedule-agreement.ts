@@ -1,19 +1,24 @@
 /**
- * Keeps the expression, time zone and `enabled` of the stored schedules in line with the live nodes, and warns if those
- * nodes disagree. `NodeRecurring` owns this class.
+ * Keeps the stored schedules in line with the live nodes, and warns if those nodes disagree about the times. `NodeRecurring`
+ * owns this class.
  *
- * The stored settings stay while a deciding node (see `decidingVotes`) has them. Otherwise the newest deciding node
- * applies, and without such a node the schedule is suspended. All nodes compute the same result, so no write is undone.
+ * The expression, the time zone and `enabled` stay while a deciding node (see `decidingVotes`) has them. Otherwise the newest
+ * deciding node applies, and without such a node the schedule is suspended. All nodes compute the same result, so no write
+ * is undone.
+ *
+ * The nodes do not publish the job, the payload and the other options, because a payload can be secret. So the deciding node
+ * that booted last puts its own declaration back, for example after a canary has left.
  */
 import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/definition/recurrence.js';
 import type { NodeRef, NodeView } from '../store/nodes/membership.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { ScheduleRow } from '../store/schedules/schedule-store.js';
 import { within } from '../support/timing/clock.js';
-import { notifyScheduleDue, type RecurringParts } from './recurring-parts.js';
+import { notifyScheduleDue, RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
 import {
   isComparable,
   isRecent,
+  isSameDeclaration,
   resumingWrite,
   type ScheduleRegistrationParts,
 } from './schedule-registration.js';
@@ -41,11 +46,13 @@ export interface ScheduleAgreementParts extends RecurringParts {
   readonly rules: RuleCache;
   readonly graceMs: number;
   readonly convergenceMs: number;
+  /** True while this node cannot save its own declaration, because a data key is unavailable. */
+  readonly isPostponed: (id: string) => boolean;
 }
 
 /**
- * While all nodes agree, a check only follows a change in the number of nodes. While they disagree about a schedule, a
- * check also follows each heartbeat, and precedes each firing of that schedule and this node's shutdown.
+ * While all nodes agree, a check only follows a change in the number of nodes or in the schedules. While they disagree about a
+ * schedule, a check also follows each heartbeat, and precedes each firing of that schedule and this node's shutdown.
  */
 export class ScheduleAgreement {
   /** The ids of the schedules that this node disables without deciding. Its registration must not switch them off. */
@@ -58,10 +65,17 @@ export class ScheduleAgreement {
   /** The disagreement that was last logged, by schedule id. */
   readonly #warned = new Map<string, string>();
   #node: NodeRef | undefined;
+  /**
+   * The epochs of the nodes that had booted before this node, by their ids. The order of the nodes cannot say this later,
+   * because a node that registers again after a silence moves to the end, although it may have old code.
+   */
+  #elders: ReadonlyMap<string, string> | undefined;
   /** The number of nodes at the last check. Undefined if that check has not completed. */
   #nodeCount: number | undefined;
+  /** True if a schedule may have changed since the last check. A node can come and go between two heartbeats. */
+  #hasNews = false;
   #checking: Promise<void> | undefined;
-  #unregister: (() => void) | undefined;
+  #listeners: (() => void)[] | undefined;
   #stopped = false;
 
   constructor(private readonly parts: ScheduleAgreementParts) {
@@ -92,9 +106,12 @@ export class ScheduleAgreement {
   startAs(node: NodeRef): void {
     this.#node = node;
     if (this.#own.size === 0) return;
-    this.#unregister ??= this.parts.events.on('beat', ({ nodes }) => {
-      if (nodes !== this.#nodeCount || this.#disputed.size > 0) void this.#check();
-    });
+    this.#listeners ??= [
+      this.parts.messages.onWakeupOf(RECURRING_LANE, () => void (this.#hasNews = true)),
+      this.parts.events.on('beat', ({ nodes }) => {
+        if (nodes !== this.#nodeCount || this.#hasNews || this.#disputed.size > 0) void this.#check();
+      }),
+    ];
   }
 
   /** If the check changes a due schedule, the store then refuses to fire that schedule under its old revision. */
@@ -105,7 +122,7 @@ export class ScheduleAgreement {
 
   /** Hands the disputed schedules over to the remaining nodes. Never rejects. */
   async stop(): Promise<void> {
-    this.#unregister?.();
+    for (const unregister of this.#listeners ?? []) unregister();
     if (this.#disputed.size + this.#suspended.size > 0)
       await within(this.parts.clock, MAX_WAIT_MS, this.#handOver());
     this.#stopped = true;
@@ -162,18 +179,19 @@ export class ScheduleAgreement {
   async #settle(): Promise<void> {
     const { store, messages } = this.parts;
     this.#nodeCount = undefined;
+    this.#hasNews = false;
     for (let round = 0; round < MAX_WRITES && !this.#isStopped(); round += 1) {
       const { now, schedules } = await store.byIds([...this.#own.keys()]);
       if (this.#isStopped()) return;
       const nodes = await this.parts.nodes.nodes();
       if (this.#isStopped()) return;
+      this.#elders ??= this.#eldersAmong(nodes);
       const votes = votesOf(this.#live(nodes));
       const rows = schedules.filter((row) => isComparable(row) && this.#hasValidRule(row));
       const writes = rows.flatMap((row) => {
-        const change = this.#changeOf(row, votes.get(row.id) ?? []);
-        if (!change || row.template.unreadable) return [];
-        const write = resumingWrite({ ...this.#asPlainAsOwn(row), ...change }, row, now, this.parts);
-        return write ? { row, write: change.enabled ? write : suspending(write, row, now) } : [];
+        const spec = row.template.unreadable ? undefined : this.#wanted(row, votes.get(row.id) ?? [], nodes);
+        const write = spec && resumingWrite(spec, row, now, this.parts);
+        return write ? { row, write: spec.enabled ? write : suspending(write, row, now) } : [];
       });
       if (writes.length === 0) {
         this.#noteDisputes(rows, nodes);
@@ -186,6 +204,31 @@ export class ScheduleAgreement {
       }
       notifyScheduleDue(messages);
     }
+  }
+
+  /** Returns what the schedule has to become, or undefined if this node leaves the schedule as it is. */
+  #wanted(row: ScheduleRow, votes: readonly Vote[], nodes: readonly NodeView[]): ScheduleSpec | undefined {
+    const own = this.#own.get(row.id);
+    // Until the node has started, its registration writes the declarations.
+    const isRegistered = this.#listeners !== undefined && !this.parts.isPostponed(row.id);
+    if (own?.enabled && isRegistered && this.#hasBootedLast(decidingVotes(votes), nodes)) return own;
+    const change = this.#changeOf(row, votes);
+    return change && { ...this.#asPlainAsOwn(row), ...change };
+  }
+
+  /** At most one of the deciding nodes gets true, so no two nodes undo each other's writes. */
+  #hasBootedLast(deciding: readonly Vote[], nodes: readonly NodeView[]): boolean {
+    const others = nodes.filter(
+      ({ id }) => id !== this.#node?.id && deciding.some(({ node }) => node === id),
+    );
+    return (
+      others.length < deciding.length && others.every(({ id, epoch }) => this.#elders?.get(id) === epoch)
+    );
+  }
+
+  #eldersAmong(nodes: readonly NodeView[]): Map<string, string> {
+    const position = nodes.findIndex(({ id }) => id === this.#node?.id);
+    return new Map(nodes.slice(0, Math.max(position, 0)).map(({ id, epoch }) => [id, epoch]));
   }
 
   #changeOf(row: ScheduleRow, votes: readonly Vote[]): Partial<ScheduleSpec> | undefined {
@@ -216,7 +259,9 @@ export class ScheduleAgreement {
       if (row.enabled) this.#onceEnabled.add(row.id);
       else if (beforeSuspension(row, this.parts.rules)) this.#suspended.add(row.id);
       const differs = ({ settings }: Vote): boolean => this.#differs(settings);
-      if (this.#differs(row) || votes.get(row.id)?.some(differs)) this.#disputed.add(row.id);
+      const own = this.#own.get(row.id);
+      const isForeign = own?.enabled && !row.template.unreadable && !isSameDeclaration(own, row);
+      if (isForeign || this.#differs(row) || votes.get(row.id)?.some(differs)) this.#disputed.add(row.id);
     }
   }
 

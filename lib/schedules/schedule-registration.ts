@@ -68,6 +68,11 @@ export class ScheduleRegistration {
     return this.#postponed;
   }
 
+  /** True if this registration has replaced the declaration of other code. */
+  get hasChangedAny(): boolean {
+    return this.#changed.size > 0;
+  }
+
   /** @throws `RECURRING_SCHEDULE_ID_TAKEN`, `RECURRING_REGISTRATION_CONTENDED`, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
@@ -215,8 +220,7 @@ export function annotatedWrite(
     return annotatedWrite({ ...spec, expression, timeZone, enabled: false }, row, now, rules);
   }
   const isIntact = row !== undefined && row.fault === undefined && row.removedAt === undefined;
-  if (isIntact && !row.template.unreadable && isDeepStrictEqual(comparable(spec), comparable(row)))
-    return undefined;
+  if (isIntact && !row.template.unreadable && isSameDeclaration(spec, row)) return undefined;
   const revision = row?.revision;
   const timing = ['expression', 'timeZone', 'enabled', 'scope'] as const;
   const hasSameRule = isIntact && timing.every((key) => spec[key] === row[key]);
@@ -273,6 +277,11 @@ export function warnOfDroppedRuns(
 
 function datesOf({ from, until }: ScheduleSpec): unknown {
   return [from?.getTime(), until?.getTime()];
+}
+
+/** True if both schedules have the same times, job, payload and options. */
+export function isSameDeclaration(one: ScheduleSpec, other: ScheduleSpec): boolean {
+  return isDeepStrictEqual(comparable(one), comparable(other));
 }
 
 /**

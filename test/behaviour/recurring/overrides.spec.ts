@@ -312,6 +312,31 @@ describe('nodes that disagree about a schedule', () => {
     expect(await stored(app)).toMatchObject({ expression: '@monthly', paused: true, nextAt: undefined });
   });
 
+  it.each([
+    ['has run for a while', true],
+    ['is gone before their next heartbeat', false],
+  ])('go back to their payload and options after a canary that %s', async (_name, stays) => {
+    const declaring = (to: string, options: object = {}): Type => {
+      class Digests {
+        @Recurring('@monthly', { id: 'digest', payload: { to }, ...options })
+        digest(_payload: { to: string }): void {}
+      }
+      return Digests;
+    };
+    const app = await boot('a', {}, declaring('customers'), QUICK);
+    await boot('b', {}, declaring('customers'), QUICK);
+    const before = await stored(app);
+    const canary = await boot('c', {}, declaring('staff', { lane: 'changed', overlap: 'allow' }), QUICK);
+    if (stays) {
+      const checks = jest.spyOn(connectionOf(app).nodes, 'nodes');
+      await until(() => checks.mock.calls.length > 2);
+    }
+    expect(await stored(app)).toMatchObject({ overlap: 'allow', template: { lane: 'changed' } });
+    await canary.close();
+    await until(async () => (await stored(app)).overlap === 'skip');
+    expect(await stored(app)).toMatchObject({ template: before.template, nextAt: before.nextAt });
+  });
+
   it('do not count a node while an operator has drained it', async () => {
     await boot('a', YEARLY);
     const off = await boot('b', OFF, Configured, QUICK);

@@ -1,5 +1,7 @@
-/** Checks that a `@Recurring` schedule runs exactly while some node declares it. */
+/** Checks that a `@Recurring` schedule runs exactly while some node declares it, and as a live node declares it. */
 import { AFTERMATH_MS, type Facts, problem, REACTION_MS, type Rules } from './facts.js';
+
+type Declaration = Facts['history']['digest']['declarations'][number];
 
 export const DORMANCY_RULES: Rules = {
   *'a schedule that no live node declares creates no jobs and starts none'(facts) {
@@ -33,19 +35,35 @@ export const DORMANCY_RULES: Rules = {
     const decided = end.occurrences.reduce((sum, { count }) => sum + count, 0);
     if (decided < wanted) yield problem(`The schedule has decided ${decided} of ${wanted} due times.`);
   },
+
+  *'a schedule has the payload of the only node that still declares it'(facts) {
+    const { end, declarations } = facts.history.digest;
+    if (!end) return;
+    const sinceMs = end.atMs - AFTERMATH_MS;
+    const [last, ...others] = declarations.filter((each) => !hasCertainlyEnded(facts, each, sinceMs));
+    if (!last || others.length > 0 || last.fromMs >= sinceMs || last.toMs <= end.atMs) return;
+    const { payload } = end.schedule.job;
+    if (facts.isCalm(sinceMs, end.atMs, last.node) && payload !== last.process)
+      yield problem(
+        `Only ${last.process} declares the schedule, but its payload is that of ${String(payload)}.`,
+      );
+  },
 };
 
-/** A drained node stops counting at once. After any other end, a healthy node must have had the time to declare that node dead. */
 function isCertainlyDormant(facts: Facts, atMs: number): boolean {
+  return facts.history.digest.declarations.every(
+    (each) => each.fromMs > atMs + facts.toleranceMs || hasCertainlyEnded(facts, each, atMs),
+  );
+}
+
+/** A drained node stops counting at once. After any other end, a healthy node must have had the time to declare that node dead. */
+function hasCertainlyEnded(facts: Facts, { toMs, process }: Declaration, atMs: number): boolean {
   const { history, workload } = facts;
   const noticeMs = 2 * workload.settings.graceMs + AFTERMATH_MS;
-  return history.digest.declarations.every(({ fromMs, toMs, process }) => {
-    if (fromMs > atMs + facts.toleranceMs) return true;
-    const wasDrained = history.drains.some((drain) => drain.process === process && drain.fromMs === toMs);
-    if (wasDrained && !hasOtherFault(facts, toMs - AFTERMATH_MS, toMs + REACTION_MS))
-      return facts.isVirtual && atMs > toMs + REACTION_MS;
-    return atMs > toMs + noticeMs && workload.nodes.some(({ id }) => facts.isCalm(atMs - noticeMs, atMs, id));
-  });
+  const wasDrained = history.drains.some((drain) => drain.process === process && drain.fromMs === toMs);
+  if (wasDrained && !hasOtherFault(facts, toMs - AFTERMATH_MS, toMs + REACTION_MS))
+    return facts.isVirtual && atMs > toMs + REACTION_MS;
+  return atMs > toMs + noticeMs && workload.nodes.some(({ id }) => facts.isCalm(atMs - noticeMs, atMs, id));
 }
 
 function hasOtherFault(facts: Facts, fromMs: number, toMs: number): boolean {

@@ -12,7 +12,10 @@ import { type History } from '../history.js';
 import { type DecoratorPlan, DIGEST } from '../workload/workload.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
-/** The handler takes no time, so only a backlog of its jobs holds a slot. Each job needs one retry. */
+/**
+ * The handler takes no time, so only a backlog of its jobs holds a slot. Each job needs one retry.
+ * Each process declares its own name as the payload, as if each had other code.
+ */
 export function digestProvider(plan: DecoratorPlan, history: History, process: SimulatedProcess): Type {
   const { everyMs, untilMs, backoffMs, misfire, declaredBy } = plan;
   class Digests {
@@ -27,7 +30,7 @@ export function digestProvider(plan: DecoratorPlan, history: History, process: S
   const until = new Date(history.originMs + untilMs);
   const decorator = Recurring(
     { every: everyMs },
-    { id: DIGEST, misfire, overlap: 'allow', until },
+    { id: DIGEST, misfire, overlap: 'allow', until, payload: process.name },
   ) as MethodDecorator;
   decorator(Digests.prototype, 'digest', Object.getOwnPropertyDescriptor(Digests.prototype, 'digest')!);
   return Digests;
