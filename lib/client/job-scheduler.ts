@@ -359,7 +359,7 @@ export class JobScheduler extends JobActions {
    * @throws `INVALID_JOB_ID` if the id is not a string.
    * @throws `INVALID_EVENT_ID` if `lastEventId` is not the id of an event.
    * @throws `INVALID_RESULT_OPTION` if another option is invalid.
-   * @see docs/streams.md
+   * @see docs/jobs/results.md#streams
    *
    * @example
    * for await (const { data } of scheduler.stream<string>(id)) if (data.type === 'value') console.log(data.value);

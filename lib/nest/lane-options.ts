@@ -19,7 +19,7 @@ export interface LaneOptions {
    */
   reserved?: number | undefined;
   /**
-   * The number of buckets for this lane (1–50), or a number for each priority (0–50, not all 0). See docs/buckets.md.
+   * The number of buckets for this lane (1–50), or a number for each priority (0–50, not all 0). See docs/lanes.md#buckets.
    *
    * A bucket claims and holds jobs, and busy buckets share the slots equally. One bucket is enough for most apps.
    *

@@ -9,7 +9,7 @@ import type { LaneOptions } from './lane-options.js';
 export interface NodeSettings {
   /**
    * Whether this process runs jobs: `true`, `'drain'` or `false`. Every process can enqueue jobs. See
-   * docs/clustering.md#worker-modes.
+   * docs/deployment.md#worker-modes.
    *
    * - `true`: The process also runs jobs and schedules.
    * - `'drain'`: The process runs no jobs, but recovers the jobs of stopped nodes and maintains the tables.
@@ -19,7 +19,7 @@ export interface NodeSettings {
    */
   worker?: boolean | 'drain' | undefined;
   /**
-   * A unique id for this node, of up to 64 characters. See docs/clustering.md#node-ids.
+   * A unique id for this node, of up to 64 characters. See docs/deployment.md#when-a-node-stops.
    *
    * Two processes that run at the same time must not share an id. With a stable id, such as a pod name, a restarted
    * process recovers its interrupted jobs immediately.
@@ -202,7 +202,7 @@ export interface NodeSettings {
   permitGrace?: Duration | undefined;
   /**
    * Whether Ratchet drains on SIGTERM and SIGINT if the process has no other listener for them. See
-   * docs/lifecycle.md#signals.
+   * docs/deployment.md#process-signals.
    *
    * After the drain, Ratchet sends the signal again to end the process.
    *

@@ -102,7 +102,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
         limits?: Record<string, ConfiguredLimit | undefined> | undefined;
         /**
          * By the id of a `@Recurring` schedule: `expression`, `timeZone` and `enabled`. See
-         * docs/recurring/configuration.md.
+         * docs/schedules.md#settings-from-the-configuration.
          */
         schedules?: Record<string, ScheduleOverride | undefined> | undefined;
       }
@@ -231,7 +231,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
       }
     | undefined;
   /**
-   * Stores the lines of `ctx.logger` with each job. See docs/jobs/logs.md.
+   * Stores the lines of `ctx.logger` with each job. See docs/jobs/results.md#logs.
    *
    * A job definition can override this.
    *
@@ -294,7 +294,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
   retention?:
     | {
         /**
-         * How long succeeded and canceled jobs are kept (at least 1h). See docs/jobs/retention.md.
+         * How long succeeded and canceled jobs are kept (at least 1h). See docs/jobs/managing.md#retention.
          *
          * A batch is kept this long after it has ended, and also while any of its jobs is stored, or while its parent is
          * unfinished or failed.
@@ -332,7 +332,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
          */
         deadLetter?: Duration | undefined;
         /**
-         * Gets pages of ended jobs, with their payloads, before retention deletes them. See docs/jobs/archiving.md.
+         * Gets pages of ended jobs, with their payloads, before retention deletes them. See docs/jobs/managing.md#archiving.
          *
          * One worker at a time calls the function, and each job arrives at least once. While the function fails, no
          * node deletes those jobs.
@@ -376,7 +376,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
     | {
         /**
          * What the boot does if the database is unreachable: `'wait'`, `'fail'` or `'continue'`. See
-         * docs/lifecycle.md#starting-while-the-database-is-down.
+         * docs/deployment.md#starting-while-the-database-is-down.
          *
          * `'wait'` keeps trying to connect until `timeout` has passed. `'fail'` fails the boot immediately.
          * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
@@ -421,7 +421,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
          */
         interceptors?: boolean | undefined;
         /**
-         * Whether the guards of your requests, such as global ones, also apply to handlers. See docs/jobs/enhancers.md.
+         * Whether the guards of your requests, such as global ones, also apply to handlers. See docs/handlers.md#guards-and-interceptors.
          *
          * If a guard returns `false`, the execution fails.
          *
@@ -462,7 +462,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
         timeZone?: string | undefined;
         /**
          * A `@Recurring` schedule is removed after it has been dormant for this long (up to 30d). See
-         * docs/recurring/deploys.md#removal.
+         * docs/schedules.md#dormant-schedules.
          *
          * The shortest value of all services on the schema applies, so it must be longer than any of them is down.
          *
@@ -472,7 +472,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
       }
     | undefined;
   /**
-   * Whether Ratchet runs your `@Cron` methods as cluster-wide schedules. See docs/recurring/from-nestjs-schedule.md.
+   * Whether Ratchet runs your `@Cron` methods as cluster-wide schedules. See docs/schedules.md#coming-from-nestjsschedule.
    *
    * The methods need no changes. Each occurrence then runs once, on one node.
    *

@@ -93,7 +93,7 @@ export interface RatchetPorts {
  */
 export interface RatchetExtras extends RatchetPorts {
   /**
-   * Creates a named instance, with its own database or schema. See docs/instances.md.
+   * Creates a named instance, with its own database or schema. See docs/scaling.md#named-instances.
    *
    * The instance also has its own slots and providers. Inject its scheduler with `@InjectJobScheduler(name)`. A name
    * has 1 to 48 letters, digits, `_` and `-`, and starts with a letter or a digit.
@@ -114,7 +114,7 @@ export interface RatchetExtras extends RatchetPorts {
    */
   name?: string | undefined;
   /**
-   * Adds the instance to a group. See docs/instances.md#groups.
+   * Adds the instance to a group. See docs/scaling.md#groups.
    *
    * A job whose `instance` is the group can be enqueued on every instance of that group, and `RatchetInstances.pick`
    * chooses one by a key.

@@ -17,7 +17,7 @@ import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule
 import { DormancyWatch } from './schedule-upkeep.js';
 import { RuleCache } from './time/recurrence-rule.js';
 
-export interface NodeRecurringParts extends Omit<ScheduleAgreementParts, 'rules'> {
+export interface NodeRecurringParts extends Omit<ScheduleAgreementParts, 'rules' | 'isPostponed'> {
   /** Runs the handler for one occurrence of a schedule with the scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
   /** Records in the node's registration that the node has saved its schedules. */

@@ -56,7 +56,7 @@ export interface ScheduleOptions {
    * The date may be in the past, but there are no runs for the time before the schedule existed. `from` and `until` are stored
    * as instants, so if `update` changes the time zone, pass local dates again to move them too.
    *
-   * @see docs/recurring/times.md#start-and-end
+   * @see docs/schedules.md#times
    * @defaultValue none
    */
   from?: Date | string | undefined;
@@ -72,7 +72,7 @@ export interface ScheduleOptions {
    * - If `update` moves or removes the date, an ended schedule continues with its next occurrence from now. Queued occurrences
    *   outside the new dates are skipped, but jobs that exist still run.
    *
-   * @see docs/recurring/times.md#start-and-end
+   * @see docs/schedules.md#times
    * @defaultValue never
    */
   until?: Date | string | undefined;
@@ -81,7 +81,7 @@ export interface ScheduleOptions {
    *
    * A disabled schedule stays stored.
    *
-   * @see docs/recurring/configuration.md
+   * @see docs/schedules.md#settings-from-the-configuration
    * @defaultValue `true`
    */
   enabled?: boolean | undefined;
@@ -100,7 +100,7 @@ export interface ScheduleOptions {
   /**
    * How often each job is retried.
    *
-   * With `overlap: 'skip'`, the module's retries end before the next occurrence. See docs/recurring/README.md#retries.
+   * With `overlap: 'skip'`, the module's retries end before the next occurrence. See docs/schedules.md#retries.
    *
    * Ratchet assumes that a retry takes as long as the failed execution. If the retry would not end at least a second before
    * the next occurrence, the job fails permanently. A late or slow retry can still make a run skip, with a warning.
@@ -141,7 +141,7 @@ export interface ScheduleOptions {
    *   run. If several were due in the 10 seconds before a node started or a dormancy ended, only the latest is on time.
    * - While a schedule is paused or disabled, its due times do not count as missed.
    *
-   * @see docs/recurring/misfire-and-overlap.md#misfire
+   * @see docs/schedules.md#missed-runs
    * @defaultValue `'once'`
    */
   misfire?: Misfire | undefined;
@@ -155,7 +155,7 @@ export interface ScheduleOptions {
    * warning if 1000 are already waiting. With `'skip'`, a `catchUp` run waits for the earlier job, and occurrences that a node
    * finds due at once run one after another.
    *
-   * @see docs/recurring/misfire-and-overlap.md#overlap
+   * @see docs/schedules.md#overlapping-runs
    * @defaultValue `'skip'`
    */
   overlap?: Overlap | undefined;

@@ -19,7 +19,7 @@ import type { ResolvedOptions } from '../../nest/resolve-options.js';
 import type { NodeFacts } from '../../store/operations/reason-store.js';
 import { splitList } from '../../support/input/list-text.js';
 import { accept, type Input } from '../../support/input/reader.js';
-import type { Command, CommandContext } from '../command.js';
+import type { Command } from '../command.js';
 import { loadEnqueueOptions } from '../config-file.js';
 import { Failure } from '../failure.js';
 import { failureOf } from '../failure-of.js';

@@ -33,7 +33,7 @@ export interface BrokerOptions {
    * The Redis channel, NATS subject, RabbitMQ exchange or JMS topic. If apps with different databases share a broker,
    * give each its own name, or they wake and delay each other.
    *
-   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance (docs/instances.md)
+   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance (docs/scaling.md#named-instances)
    */
   readonly channel?: string | undefined;
   /** How often Ratchet tests the connection with a message (100ms–1h). @defaultValue `'15s'` */

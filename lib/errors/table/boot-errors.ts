@@ -147,7 +147,7 @@ export const BOOT_ERRORS = {
       fields: { argument, value, allowed },
     }),
   },
-  /** `RatchetLocks` needs a `lockStore` with `fencedLeases()`. See docs/locks.md. */
+  /** `RatchetLocks` needs a `lockStore` with `fencedLeases()`. See docs/recipes.md#a-store-for-nestjslocks. */
   FENCING_UNSUPPORTED: {
     name: 'FencingUnsupportedError',
     describe: (store: string) =>

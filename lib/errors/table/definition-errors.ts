@@ -142,7 +142,7 @@ export const DEFINITION_ERRORS = {
     ) => `${owner}: ${decorator} ${withFullStop(problem)}`,
   },
   /**
-   * Nest has not created a guard or interceptor of the handler, and would silently skip it. See docs/jobs/enhancers.md.
+   * Nest has not created a guard or interceptor of the handler, and would silently skip it. See docs/handlers.md#guards-and-interceptors.
    */
   ENHANCER_UNREACHABLE: {
     name: 'EnhancerUnreachableError',
@@ -152,7 +152,7 @@ export const DEFINITION_ERRORS = {
       'through a factory or a value, and do not name the method with a symbol. ' +
       `Alternatively, pass an instance to ${decorator}.`,
   },
-  /** A handler has `@UsePipes` or `@UseFilters`, which never apply to jobs. See docs/jobs/enhancers.md. */
+  /** A handler has `@UsePipes` or `@UseFilters`, which never apply to jobs. See docs/handlers.md#guards-and-interceptors. */
   ENHANCER_UNSUPPORTED: {
     name: 'EnhancerUnsupportedError',
     describe: (owner: string, decorator: string, instead: string) =>

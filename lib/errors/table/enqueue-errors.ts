@@ -16,7 +16,7 @@ export interface PayloadIssue {
 
 export const ENQUEUE_ERRORS = {
   /**
-   * All nodes of the lane have turned this priority off. See docs/buckets.md#buckets-by-priority.
+   * All nodes of the lane have turned this priority off. See docs/lanes.md#buckets-by-priority.
    *
    * If you passed a transaction to the call, that transaction is still usable.
    */
@@ -253,7 +253,7 @@ export const ENQUEUE_ERRORS = {
   },
   /**
    * The payload does not match the schema. Correct the payload. For jobs from older code, see
-   * docs/jobs/changing-definitions.md.
+   * docs/jobs/defining.md#changing-a-definition.
    *
    * `issues` lists the problems.
    */
@@ -308,7 +308,7 @@ export const ENQUEUE_ERRORS = {
       },
     }),
   },
-  /** The `cost` function of a rate threw or returned no cost, or a call of `reportCost` is invalid. See docs/limits-reference.md#costs. */
+  /** The `cost` function of a rate threw or returned no cost, or a call of `reportCost` is invalid. See docs/limits.md#a-budget-of-tokens. */
   INVALID_COST: {
     name: 'InvalidCostError',
     describe: (jobName: string, problem: string, fix: string, options?: WithCause) => ({
@@ -317,7 +317,7 @@ export const ENQUEUE_ERRORS = {
       options,
     }),
   },
-  /** The `key` function of a limit or of `debounce` threw, or returned no key. See docs/limits-reference.md#options. */
+  /** The `key` function of a limit or of `debounce` threw, or returned no key. See docs/limits.md#options. */
   INVALID_LIMIT_KEY: {
     name: 'InvalidLimitKeyError',
     describe: (

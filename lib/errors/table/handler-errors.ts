@@ -94,7 +94,7 @@ export const HANDLER_ERRORS = {
       allowed: string,
     ) => `Job ${showValue(jobName)}: The delay of ctx.snooze ${wrongValue(value, allowed)}`,
   },
-  /** A job's cost is above the `max` of its rate, so the job could never start. See docs/limits-reference.md#costs. */
+  /** A job's cost is above the `max` of its rate, so the job could never start. See docs/limits.md#a-budget-of-tokens. */
   COST_ABOVE_LIMIT: {
     name: 'CostAboveLimitError',
     describe: (
@@ -112,7 +112,7 @@ export const HANDLER_ERRORS = {
       };
     },
   },
-  /** An interceptor ended without a result of the handler, as a cache does. See docs/jobs/enhancers.md. */
+  /** An interceptor ended without a result of the handler, as a cache does. See docs/handlers.md#guards-and-interceptors. */
   HANDLER_SKIPPED: {
     name: 'HandlerSkippedError',
     describe: (owner: string, interceptor: string) =>
@@ -120,7 +120,7 @@ export const HANDLER_ERRORS = {
       "Return next.handle() when context.getType() === 'ratchet'. " +
       'An interceptor that is meant to skip jobs must check context.getType() too.',
   },
-  /** A guard returned `false`. See docs/jobs/enhancers.md. */
+  /** A guard returned `false`. See docs/handlers.md#guards-and-interceptors. */
   GUARD_REFUSED: {
     name: 'GuardRefusedError',
     describe: (owner: string, options: { cause: unknown }) => ({
@@ -140,7 +140,7 @@ export const HANDLER_ERRORS = {
   },
   /**
    * A transactional handler caught a database error and continued, so its transaction cannot commit. See
-   * docs/jobs/transactional.md#what-to-avoid.
+   * docs/clients.md#what-to-avoid.
    */
   TRANSACTION_BROKEN: {
     name: 'TransactionBrokenError',

@@ -61,7 +61,7 @@ export const NODE_ERRORS = {
       fields: { node },
     }),
   },
-  /** `RatchetEvents.on` was called with an unknown event name. See docs/jobs/events.md. */
+  /** `RatchetEvents.on` was called with an unknown event name. See docs/metrics.md#events. */
   UNKNOWN_EVENT: {
     name: 'UnknownEventError',
     describe: (event: unknown, near: string | undefined, known: readonly string[]) => ({

@@ -21,7 +21,7 @@ const FIXES_OF_LOST_RESULTS: Readonly<Record<string, string>> = {
 
 export const RESULT_ERRORS = {
   /**
-   * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
+   * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/managing.md#filters.
    *
    * No job was read or changed.
    */
@@ -94,7 +94,7 @@ export const RESULT_ERRORS = {
   JOB_ROW_HELD: { class: JobRowHeldError },
   /**
    * The job was never committed, has been deleted or discarded, or does not belong to the caller's tenant. See
-   * docs/jobs/retention.md.
+   * docs/jobs/managing.md#retention.
    */
   JOB_NOT_FOUND: {
     name: 'JobNotFoundError',
@@ -200,7 +200,7 @@ export const RESULT_ERRORS = {
   },
   /**
    * Code has read a member of a result that JSON cannot hold, such as a getter. Return that value as a plain field. See
-   * docs/steps-reference.md#results.
+   * docs/steps.md#results.
    *
    * In a handler, this error fails the job without retries.
    */

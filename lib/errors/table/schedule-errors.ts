@@ -23,7 +23,7 @@ export const SCHEDULE_ERRORS = {
       },
     }),
   },
-  /** `adoptCron` is on, but a `@Cron` has an unsupported option. See docs/recurring/from-nestjs-schedule.md. */
+  /** `adoptCron` is on, but a `@Cron` has an unsupported option. See docs/schedules.md#coming-from-nestjsschedule. */
   CRON_NOT_ADOPTABLE: {
     name: 'CronNotAdoptableError',
     describe: (
@@ -57,7 +57,7 @@ export const SCHEDULE_ERRORS = {
       'node. Use ScheduleModule.forRoot({ cronJobs: false }). @Interval, @Timeout and SchedulerRegistry will ' +
       'keep working.',
   },
-  /** The cron expression or interval of a schedule is invalid or never due. See docs/recurring/times.md. */
+  /** The cron expression or interval of a schedule is invalid or never due. See docs/schedules.md#times. */
   RECURRING_BAD_EXPRESSION: {
     name: 'InvalidRecurrenceError',
     http: [400, 'The cron expression or interval is invalid.'],

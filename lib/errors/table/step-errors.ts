@@ -134,7 +134,7 @@ export const STEP_ERRORS = {
   },
   /**
    * Steps, signals or batches were used where they are not available, such as in a transactional handler or in a handler
-   * with `chunk`. See docs/steps-reference.md#limits-and-cost.
+   * with `chunk`. See docs/steps.md#restrictions.
    */
   STEPS_UNSUPPORTED: {
     name: 'StepsUnsupportedError',
@@ -163,7 +163,7 @@ export const STEP_ERRORS = {
   },
   /**
    * The execution has ended for a reason other than an abort, so a step or `ctx.cancel` throws. No step has failed.
-   * Rethrow it. See docs/steps-reference.md#what-a-step-rejects-with.
+   * Rethrow it. See docs/steps.md#retries.
    */
   EXECUTION_ENDED: {
     name: 'ExecutionEndedError',
@@ -176,7 +176,7 @@ export const STEP_ERRORS = {
   },
   /**
    * The step records of a job exceed `limits.stepBytes`, or do not fit into the heap of the node. See
-   * docs/steps-reference.md#limits-and-cost.
+   * docs/steps.md#restrictions.
    */
   STEPS_TOO_LARGE: {
     name: 'StepsTooLargeError',

@@ -6,7 +6,7 @@ export const STREAM_ERRORS = {
   INVALID_EVENT_ID: { name: 'InvalidEventIdError', http: INVALID, describe: invalidArgument },
   /**
    * A value of `ctx.emit` cannot be stored. The call itself does not throw. Its step or handler fails when it returns, and is
-   * not retried. See docs/streams.md#limits.
+   * not retried. See docs/jobs/results.md#restrictions.
    */
   INVALID_STREAM_VALUE: {
     name: 'InvalidStreamValueError',
@@ -14,7 +14,7 @@ export const STREAM_ERRORS = {
   },
   /**
    * A job has emitted more than a stream can hold. The step or handler fails when it returns, and is not retried. See
-   * docs/streams.md#limits.
+   * docs/jobs/results.md#restrictions.
    */
   STREAM_TOO_LARGE: {
     name: 'StreamTooLargeError',

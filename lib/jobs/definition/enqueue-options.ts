@@ -90,7 +90,7 @@ export interface EnqueueOverrides extends PlainAttributes {
    * functions return. If no limit has a `key` function, the definition's own `concurrency` and `rateLimit` apply to
    * each `limitKey` separately.
    *
-   * @see docs/limits-reference.md#options
+   * @see docs/limits.md#options
    */
   limitKey?: string | number | undefined;
 }

@@ -153,7 +153,7 @@ export abstract class JobContext<out P = unknown> {
    *   with over a million of them runs again later, without using a retry. The same happens above 200 million while the
    *   database is only slow.
    *
-   * @see docs/streams.md
+   * @see docs/jobs/results.md#streams
    */
   abstract readonly emit: (value: unknown) => void;
   /**
@@ -182,7 +182,7 @@ export abstract class JobContext<out P = unknown> {
    *
    * @throws `INVALID_COST` synchronously, if `actual` is not a number of 0 or more, if the job has no rate with a `cost`, or
    * if its rates have different estimates. In the last case, use `ctx.limit(name).reportCost`.
-   * @see docs/limits-reference.md#costs
+   * @see docs/limits.md#a-budget-of-tokens
    *
    * @example
    * await ctx.reportCost(completion.usage?.total_tokens);

@@ -60,7 +60,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    *
    * They apply to the whole cluster. This is unrelated to `forRoot({ limits })`, which sets sizes in bytes.
    *
-   * @see docs/limits.md#one-limit-for-several-kinds-of-jobs
+   * @see docs/limits.md
    */
   limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
   /**
@@ -68,7 +68,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    *
    * Every other instance rejects them. See the module options `name` and `group`.
    *
-   * @see docs/instances.md
+   * @see docs/scaling.md#named-instances
    * @defaultValue `'default'`, the instance without a name
    */
   instance?: string | undefined;
@@ -167,7 +167,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * PostgreSQL also keeps the times and outcomes of the job's earlier executions. The child of a `ctx.call` is kept, without
    * its logs and steps.
    *
-   * @see docs/jobs/retention.md#not-keeping-successful-jobs
+   * @see docs/jobs/managing.md#not-keeping-successful-jobs
    * @defaultValue `'keep'`
    */
   history?: 'keep' | 'drop' | undefined;
@@ -186,7 +186,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * - While the database is down, the lines wait in memory. Above 16 MB, each execution keeps only its last line. Above 32 MB,
    *   new lines are dropped. Your app's logger still gets every line.
    *
-   * @see docs/jobs/logs.md
+   * @see docs/jobs/results.md#logs
    * @defaultValue the module option `keepLogs`, which defaults to `false`
    */
   keepLogs?: boolean | undefined;
@@ -204,7 +204,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    *
    * Raise it when the format changes. A node does not run jobs whose version is newer than its own definition.
    *
-   * @see docs/jobs/changing-definitions.md
+   * @see docs/jobs/defining.md#changing-a-definition
    * @defaultValue `1`
    */
   version?: number | undefined;
@@ -215,7 +215,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * The function may be async, and need not return JSON. If the function throws, the execution fails. The stored payload is
    * not changed.
    *
-   * @see docs/jobs/changing-definitions.md
+   * @see docs/jobs/defining.md#changing-a-definition
    * @defaultValue none: an older payload is passed on unchanged
    */
   upcast?: ((stored: unknown, fromVersion: number) => unknown) | undefined;
@@ -235,7 +235,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * The same holds for a payload that you pass to `update` or `trigger` of a schedule, if the process has no definition of the
    * schedule's version.
    *
-   * @see docs/jobs/changing-definitions.md
+   * @see docs/jobs/defining.md#changing-a-definition
    * @defaultValue 1 or `version`, whichever the payload fits
    */
   defaultVersion?: number | undefined;

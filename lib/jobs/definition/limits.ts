@@ -67,7 +67,7 @@ export interface ConcurrencyLimit<Payload = unknown> {
    * - Only one ordered limit decides the order of a job. From its other limits, the job only needs a free permit.
    * - `ctx.all` rejects a child that would wait behind an ancestor which waits for that child.
    *
-   * @see docs/limits-reference.md#order
+   * @see docs/limits.md#running-jobs-in-order
    * @defaultValue `true`
    */
   ordered?: boolean | undefined;
@@ -79,7 +79,7 @@ export interface ConcurrencyLimit<Payload = unknown> {
    * A failed job blocks all other jobs of its key. Retention keeps such a job, so the block does not expire. To end the block
    * without a redrive, discard the job or call `limits.unblock`. For a paused job, a cancel ends the block too.
    *
-   * @see docs/limits-reference.md#within-one-key
+   * @see docs/limits.md#running-jobs-in-order
    * @defaultValue `'continue'`
    */
   onFailure?: 'continue' | 'hold' | undefined;
@@ -140,7 +140,7 @@ export interface RateLimit<Payload = unknown> {
    * - When a deploy adds `cost`, the budget starts empty. After a change of the function, a stored cost is computed again only
    *   if it is above `max`.
    *
-   * @see docs/limits-reference.md#costs
+   * @see docs/limits.md#a-budget-of-tokens
    * @defaultValue none: the rate counts starts
    */
   cost?: LimitCost<Payload> | undefined;
@@ -181,7 +181,7 @@ export interface BreakerOptions<Payload = unknown> {
   failures: number;
   /** The sliding period in which the failures of all nodes are counted. */
   window: Duration;
-  /** How long the open breaker holds the limit before each trial. @see docs/limits-reference.md#holds */
+  /** How long the open breaker holds the limit before each trial. @see docs/limits.md#holds */
   hold: Duration;
   /**
    * A key function, for a limit without `concurrency` or `rateLimit`.
@@ -194,7 +194,7 @@ export interface BreakerOptions<Payload = unknown> {
    *
    * With `'all'`, all keys share one breaker.
    *
-   * @see docs/limits-reference.md#holds
+   * @see docs/limits.md#holds
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
    */
   scope?: 'key' | 'all' | undefined;
@@ -230,7 +230,7 @@ export interface LimitPolicy<Payload = unknown> {
    *
    * The breaker stops starting jobs, in the whole cluster, while too many of them fail.
    *
-   * @see docs/limits-reference.md#circuit-breakers
+   * @see docs/limits.md#a-circuit-breaker
    */
   breaker?: BreakerOptions<Payload> | undefined;
   /**

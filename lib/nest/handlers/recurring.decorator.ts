@@ -49,7 +49,7 @@ export interface RecurringOptions extends ScheduleOptions {
    * The id is permanent, and unique in the database. The default changes when you rename the class or the method, or
    * minify the code, and Ratchet then treats the schedule as a new one.
    *
-   * @see docs/recurring/deploys.md#ids
+   * @see docs/schedules.md#deploying-changes
    * @defaultValue `Class.method`
    */
   id?: string | undefined;
@@ -69,7 +69,7 @@ export interface RecurringOptions extends ScheduleOptions {
    * - A node that was frozen runs only the latest due time. A shutdown waits for a run that is in progress.
    * - Nodes notice a pause after about a second, or within a minute without a coordinator.
    *
-   * @see docs/recurring/README.md#on-every-node
+   * @see docs/schedules.md#on-every-node
    * @defaultValue `'cluster'`
    */
   scope?: RecurringScope | undefined;
@@ -78,14 +78,14 @@ export interface RecurringOptions extends ScheduleOptions {
    *
    * The instance also stores the schedule. With a group, each occurrence runs once in every instance of that group.
    *
-   * @see docs/instances.md#what-belongs-where
+   * @see docs/scaling.md#named-instances
    * @defaultValue as in `@Job`, or `'default'`
    */
   instance?: string | undefined;
   /**
    * Stores the lines of `ctx.logger` with each job, so that you can read them with `scheduler.logs(id)`.
    *
-   * @see docs/jobs/logs.md
+   * @see docs/jobs/results.md#logs
    * @defaultValue the module option `keepLogs`, which is `false` by default
    */
   keepLogs?: boolean | undefined;
@@ -115,7 +115,7 @@ export interface RecurringOptions extends ScheduleOptions {
    * Runs the method in a transaction, which commits together with the job's success. Give the method's context the type
    * `RecurringContext & TransactionalJobContext`, or use `JobTransactionContext` to name the type of the transaction.
    *
-   * @see docs/jobs/transactional.md
+   * @see docs/clients.md#transactional-handlers
    * @defaultValue none: no transaction
    */
   transactional?: Transactional | undefined;

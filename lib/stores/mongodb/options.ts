@@ -48,7 +48,7 @@ export interface MongoStoreOptions {
    * shutdown, a connection attempt can keep the process alive for `connectTimeoutMS`. Both default to 15 seconds for
    * Ratchet's own client.
    *
-   * @see docs/clustering.md
+   * @see docs/deployment.md
    */
   readonly url?: string | undefined;
   /** The database's name. It is required if the client or the URL names none. @defaultValue that of `client`, or else of `url` */

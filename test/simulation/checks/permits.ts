@@ -68,7 +68,7 @@ export function rateKeyOf({ plan }: Job, { rate }: LimitPlan): string {
   return rate?.hasKey ? plan.key : '';
 }
 
-/** Returns the limit that decides the order of the job, as `docs/limits-reference.md` describes it under "Order". */
+/** Returns the limit that decides the order of the job, as `docs/limits.md` describes it under "Order". */
 export function orderingLimitOf({ definition, limits }: Job): LimitPlan | undefined {
   const ordered = definition.debounce ? [] : limits.filter(({ concurrency }) => concurrency?.isOrdered);
   return ordered.find(({ concurrency }) => concurrency!.hasKey) ?? ordered[0];

@@ -85,7 +85,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
     }),
     debounce: featureTable({ type: 'DebounceOptions' }),
   }),
-  'docs/recurring/README.md': () => ({
+  'docs/schedules.md': () => ({
     options: featureTable({
       type: 'RecurringPayloadOptions',
       order: [
@@ -121,7 +121,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
       defaults: 'column',
     }),
   }),
-  'docs/limits-reference.md': () => ({
+  'docs/limits.md': () => ({
     options: featureTable({
       type: 'JobPolicy',
       expand: ['concurrency', 'rateLimit'],
@@ -140,7 +140,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
     }),
     breaker: featureTable({ type: 'LimitPolicy', expand: ['breaker'], only: /^breaker\./ }),
   }),
-  'docs/jobs/chunks.md': () => ({ options: featureTable({ type: 'ChunkOptions', defaults: 'column' }) }),
+  'docs/handlers.md': () => ({ chunks: featureTable({ type: 'ChunkOptions', defaults: 'column' }) }),
   'docs/coordinators.md': () => ({ options: featureTable({ type: 'BrokerOptions', defaults: 'column' }) }),
   'docs/mongodb.md': () => ({ options: featureTable({ type: 'MongoStoreOptions', defaults: ['database'] }) }),
   'docs/clients.md': () => ({ cls: featureTable({ type: 'FromClsOptions' }) }),

@@ -57,7 +57,7 @@ function render([heading, ...rows]: Table): string {
   return [renderRow(heading), `|${'---|'.repeat(heading.length)}`, ...rows.map(renderRow)].join('\n');
 }
 
-/** Turns each path such as `docs/jobs/logs.md#anchor` into a link. A doc comment names a page in this way. */
+/** Turns each path such as `docs/jobs/results.md#logs` into a link. A doc comment names a page in this way. */
 function linkPages(page: string, text: string): string {
   return text.replaceAll(
     /(\]\(|)docs\/([\w/-]+\.md)(#[\w-]+|)/g,

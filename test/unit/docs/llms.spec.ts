@@ -15,7 +15,7 @@ describe('llms.txt', () => {
   it('has a title, a summary and sections of links, of which the last is optional', () => {
     expect(index).toMatch(/^# nestjs-ratchet\n\n> .+\n\n[^#\n]+\n(\n## .+\n\n(- \[.+\]\(\S+\)(: .+)?\n)+)+$/);
     expect(index.match(/^## .+/gm)?.at(-1)).toBe('## Optional');
-    expect(index).toContain(`- [Chunks](${ADDRESS}docs/jobs/chunks.md): many jobs in one call\n`);
+    expect(index).toContain(`- [Enqueueing](${ADDRESS}docs/enqueueing.md): delays, keys and debounce\n`);
   });
 
   it('starts with the README and the guide, in their order', () => {

@@ -18,9 +18,8 @@ const PAGES: Record<string, () => Tables> = {
   'docs/configuration.md': optionTables,
   'docs/errors.md': errorTables,
   'docs/warnings.md': warningTables,
-  'docs/jobs/events.md': eventTables,
   'docs/command-line.md': commandTables,
-  'docs/metrics.md': metricTables,
+  'docs/metrics.md': () => ({ ...metricTables(), ...eventTables() }),
   'docs/operations.md': alertTables,
   ...FEATURE_PAGES,
 };

@@ -36,12 +36,13 @@ export const search = {
         boost: { title: 3, titles: 1, text: 2 },
         /** Prefers the pages that explain a feature to those that mention every feature. */
         boostDocument: (id, term, { titles }) => {
-          if (/CHANGELOG|upgrading|migration\.|mongodb-schema|writing-a-|performance|\/docs\/#/.test(id))
-            return 0.4;
-          if (/\/(operations|guarantees|command-line)\./.test(id) || !id.includes('/docs/')) return 0.6;
+          if (/CHANGELOG|upgrading|migration\.|writing-a-|performance|\/docs\/#/.test(id)) return 0.4;
+          if (/\/(operations|concepts|command-line)\./.test(id) || !id.includes('/docs/')) return 0.6;
           // A section without parents is the start of its page.
           if (titles.length === 0) return 1.5;
-          return /\/guide\/|\/(enqueueing|handlers|limits|lifecycle|troubleshooting|errors)\./.test(id)
+          return /\/guide\/|\/(enqueueing|handlers|limits|schedules|steps|deployment|troubleshooting|errors)\./.test(
+            id,
+          )
             ? 1.5
             : 1;
         },

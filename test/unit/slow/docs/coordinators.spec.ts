@@ -91,11 +91,11 @@ describe('the Hazelcast recipe', () => {
     ['never answers', () => {}],
     ['ends each connection', (socket: Socket) => void socket.destroy()],
   ])('lets the process end after close() if the server %s', async (_name, onData) => {
-    const asked = Promise.withResolvers<void>();
+    const asked = Promise.withResolvers<Socket>();
     const { address } = await listen((socket) =>
       socket.once('data', () => {
         onData(socket);
-        asked.resolve();
+        asked.resolve(socket);
       }),
     );
     const child = start(address);

@@ -1,4 +1,4 @@
--- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+-- Enqueues a job from SQL, and returns its id. See "Enqueueing from SQL" in docs/postgresql.md.
 --
 -- The function is for triggers and for programs in other languages. It must do what enqueueNamed does in a process
 -- without the job's definition, and test/postgres/every-version/sql-enqueue.spec.ts compares the two.
