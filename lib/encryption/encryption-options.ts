@@ -60,6 +60,10 @@ export interface EncryptionOptions {
    * fails. With `migrations: 'off'`, it rejects its writes instead, once it has checked at its first write. Writes in a
    * transaction do not wait for that check, and are stored plain until it has ended.
    *
+   * Handlers are safe with a single deploy too, because values stay plain while a node lacks the option `encryption`. Encryption
+   * starts a few seconds after the last such node has stopped, or has died and its jobs have been rescued. An earlier schedule
+   * stays plain until a process with the job's handler fires or triggers it, or an `update` changes a setting.
+   *
    * @defaultValue `true`
    */
   write?: boolean | string | undefined;

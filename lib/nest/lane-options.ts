@@ -44,6 +44,8 @@ export interface LaneOptions {
    * - A job that is claimed ahead counts as `running`, also for `reschedule`, `move`, `moveLane` and `onConflict: 'replace'`.
    *   Until the job ends, it has no `begunAt` and no recorded execution. If the node dies, the job waits for the rescue.
    * - If a lane has mostly fast jobs, its slow jobs are claimed ahead too. To avoid that, give the slow jobs their own lane.
+   * - In a database outage, a bucket stops starting jobs at 4 000 unsaved outcomes, or 16 MB of them. A crash would repeat all of
+   *   those jobs.
    *
    * @defaultValue `2_000`, or `0` with `maxCrashRedeliveries: 0`
    */

@@ -188,6 +188,7 @@ export class RecurringScheduler {
    *
    * @returns `false` if the schedule was already paused.
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `TENANT_CONFLICT` if the caller has a tenant, and the schedule is not that tenant's, such as a `@Recurring` schedule.
    *
    * @example
    * await recurring.pause('daily-digest');
@@ -202,6 +203,7 @@ export class RecurringScheduler {
    *
    * @returns `false` if there was nothing to resume.
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `TENANT_CONFLICT` if the caller has a tenant, and the schedule is not that tenant's, such as a `@Recurring` schedule.
    *
    * @example
    * await recurring.resume('daily-digest');
@@ -219,6 +221,7 @@ export class RecurringScheduler {
    *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    * @throws `RECURRING_SCHEDULE_OF_NODES` if the schedule has `scope: 'node'`.
+   * @throws `TENANT_CONFLICT` if the caller has a tenant, and the schedule is not that tenant's, such as a `@Recurring` schedule.
    * @throws `PRIORITY_DISABLED` if every live node that serves the schedule's lane has disabled its priority.
    * @throws `INVALID_RECURRING_OPTION` if an option is invalid. An invalid payload throws the same errors as in
    * `enqueue`.

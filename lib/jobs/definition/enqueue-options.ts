@@ -327,6 +327,9 @@ export interface JobHandle<Result = unknown> {
    *
    * All waiting calls in a process share one database query, which runs at most 20 times a second.
    *
+   * A rejection that you ignore does not end the process. In a workflow, call this method inside a step, because a later replay
+   * would reject once retention has deleted the job.
+   *
    * @returns The value that the handler returned, as it was stored in JSON, or `undefined` if it returned nothing.
    * @throws JobFailedError if the job failed permanently.
    * @throws `RESULT_NOT_KEPT` if the job succeeded, but its result was too large to store or could not be read.

@@ -160,6 +160,19 @@ export abstract class JobContext<out P = unknown> {
    * Runs the job again after a delay or at a date, without using a retry. Return from the handler after this call. If
    * you call `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as
    * a failure.
+   *
+   * An error that says "later", such as one with `retryAfter`, snoozes the job too. Such an error also works inside a step.
+   *
+   * - `retryAfterMs` is exact, whatever else the error has. A timestamp, such as the value of the header `X-RateLimit-Reset`,
+   *   means the time until then, also in `hold()`. A timestamp that is a number must be in milliseconds.
+   * - A number in `retryAfter` is read as milliseconds, but an unknown SDK may mean seconds. So from the second such error in a
+   *   row, the job waits at least for its backoff. That minimum also applies to strings and headers that mean less than a second.
+   * - Any error counts as an HTTP response if it has a status and headers, itself or in `response`. Such an error, and the error
+   *   of an SDK that is known to count in seconds, may be the `cause` of your own error. The `retryAfter` of any other `cause` is
+   *   ignored.
+   * - An invalid `retryAfter` is ignored, unless the handler has also passed that value to `hold()`.
+   *
+   * @see docs/limits.md#when-a-service-says-later
    */
   abstract snooze(delay: Duration | Date): void;
   /**
@@ -200,7 +213,8 @@ export abstract class JobContext<out P = unknown> {
    * 2. Calls whose payloads differ only in numbers, times and ids match by their order between the same two steps, if the
    *    replay makes as many of them as were recorded. Other words or e-mail addresses, or a list of another length, make
    *    another call. The list of an `enqueueBatch` is compared only if it is an array or a set. A batch from a generator
-   *    matches by its order alone.
+   *    matches by its order alone. If only an id tells two calls apart, give each its own `idempotencyKey`, or read that id in
+   *    a step.
    * 3. A call without a match runs. If the counts differ only after the handler has received a handle, the job is replayed once
    *    more before any new step starts. That uses no retry.
    *
@@ -243,7 +257,7 @@ export abstract class JobContext<out P = unknown> {
    * replay waits 5 s for a branch to reach its next recorded step, and then warns and stops following the recorded order. If
    * the branch still does not reach the step, the job is held. If one branch reaches a wait while another awaits work outside a
    * step, Ratchet warns, and leaves that work unfinished. So put slow work into a step, and acquire locks before the branches
-   * start.
+   * start. A step or an async function that loses a race is not canceled, and running steps finish before the job waits or ends.
    *
    * **Calls that the handler does not await.** The job finishes its pending steps, waits and calls of `ctx.enqueue` before it
    * succeeds, and an error that no code catches fails the job. A call that has lost a race neither delays nor fails the job.
@@ -361,6 +375,11 @@ export abstract class JobContext<out P = unknown> {
    *
    * The name must differ from the names of the job's steps. The call can take 5 s the first time that it returns false, because
    * the replay waits that long for parallel branches.
+   *
+   * A job whose replay does not reach a recorded step is held. It calls no failure handler, and no `catch` or `finally` block
+   * runs. A node waits 5 s for the missing step in its first such replay, and up to 10 s if the handler has parallel branches.
+   * Later replays end at once, and are spread over time, so held jobs do not block their lane. Other jobs of a limit start
+   * between those replays, whatever their priority.
    */
   abstract changed(name: string, options?: RenameOptions): Promise<boolean>;
   /**

@@ -48,6 +48,7 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
    * The field of the saved context that holds the tenant, such as `'tenantId'`. See docs/tenants.md.
    *
    * Ratchet then keeps the jobs of different tenants apart. The tenant is stored unencrypted.
+   * A child inherits its parent's tenant, unless the handler enqueues the child in another tenant's context.
    *
    * While you deploy this option, nodes without it leave the jobs that have a tenant to the other nodes. Until the first worker
    * with the option has started, a call from SQL can overlook the very first key of a tenant, while that key is not committed.
@@ -62,6 +63,10 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
    * - An earlier schedule belongs to its context's tenant. Its jobs are stored with that tenant once you call `update(id, {})`.
    *
    * A waiting job without any tenant takes any tenant's workflow signal.
+   *
+   * After a deploy has changed `perTenant`, ordered and debounced jobs wait behind the earlier jobs of their key. A new debounced
+   * call may get its own job instead of being merged. A job that has failed under `onFailure: 'hold'` before the change still
+   * blocks the jobs from before the change. A later job waits only behind those of its own tenant.
    */
   tenant?: string | undefined;
   /**

@@ -213,6 +213,16 @@ export interface BreakerOptions<Payload = unknown> {
  * - When a deploy adds a limit or a key, an earlier job is claimed once to compute its keys. That claim counts against any
  *   rate that the job already had.
  * - A limit that a deploy removes stays listed for at least 7 days, and while it is paused or has values from `limits.set`.
+ * - A node leaves a permit free if a more urgent or older job needs that permit on another node. If that node is dead or busy,
+ *   the permit stays unused for about a second.
+ *
+ * Normally, one node at a time starts jobs with limits. On PostgreSQL, several nodes do so at once if all of the following
+ * holds. The order between keys is then approximate, and the order within a key stays exact.
+ *
+ * - Each due job in the lane has exactly one limit, which is ordered, allows one job for each key, and has no rate.
+ * - There is no breaker, hold or override for one key.
+ * - The limit is not shared between lanes, or between nodes with different handlers.
+ * - No backup or other transaction has been open for more than about 2 s while many jobs ran.
  */
 export interface LimitPolicy<Payload = unknown> {
   /**
