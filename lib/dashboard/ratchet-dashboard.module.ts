@@ -114,6 +114,12 @@ const OWNER = 'RatchetDashboardModule';
  * Mounts the dashboard on your app's HTTP server (Express or Fastify). In a process without an HTTP server, this module
  * does nothing.
  *
+ * The JSON API accepts URLs of up to 8 kB, and bodies of up to 64 kB. A request that reads data may take 20 seconds, and
+ * at most 64 such requests run at once.
+ *
+ * The API answers 400 to a number that JavaScript would round. For decimal fractions, that check needs Nest's option
+ * `rawBody: true` if requests are compressed, or if Express runs without Nest's own HTTP server.
+ *
  * @example
  * ```ts
  * RatchetDashboardModule.forRoot({ path: '/jobs', guard: basicAuthGuard({ ops: { password: process.env['OPS_PASSWORD'] } }) });

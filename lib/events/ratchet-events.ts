@@ -69,7 +69,7 @@ interface ListenerGroup {
  */
 export class RatchetEvents {
   /**
-   * Emits every event, with its name in `type`. Completes when the application closes, after the drain. If a
+   * Emits every event, with its name in `type`. Completes when the application closes, after its running jobs. If a
    * subscriber throws, the error is logged. This also holds after `pipe()`, but not for a new Observable that you build
    * from this one, such as `merge(events$, other$)`.
    *

@@ -84,7 +84,7 @@ export class RatchetHealthIndicator {
   /**
    * The liveness check. The status is down only if a restart would help: the event loop has stalled for longer than
    * `heartbeat.stallLimit`, the node cannot start, or Ratchet is closed. The status is also down
-   * when hung handlers have held every slot for that long. The status stays up during startup, during a drain, and
+   * when hung handlers have held every slot for that long. The status stays up during startup, during a shutdown, and
    * while the database is unreachable.
    *
    * @param key - The key of the result in the health response. The default is `'ratchet'`.

@@ -133,7 +133,8 @@ export interface NodeSettings {
          *
          * A node that was only frozen or disconnected stops claiming after this time. When it learns that it was
          * declared dead, it aborts its handlers with the reason `lost`, and registers again. After an outage of the
-         * database, nodes get half of this time to reconnect.
+         * database, nodes get half of this time to reconnect. A node releases a job whose claim it cannot confirm. If that
+         * happens repeatedly, the job waits longer each time.
          *
          * @defaultValue `'30s'`
          */
@@ -162,7 +163,7 @@ export interface NodeSettings {
    */
   fallbackAfter?: Duration | undefined;
   /**
-   * How long running jobs get to finish in a drain, such as at shutdown (up to 1d).
+   * How long running jobs get to finish when the node shuts down (up to 1d).
    *
    * Jobs that are still running after this time are released and will run again.
    *
@@ -170,7 +171,7 @@ export interface NodeSettings {
    * - After half of this time, a job does not start or undo another step, and another node continues the job. Steps inside
    *   your own transaction can use the whole time, so that the transaction can commit.
    * - A wait for `result()` rejects with `RESULT_ABANDONED` once this time has passed since `app.close()` began, and the
-   *   drain has ended. After that, `result()` returns only a result that is already stored.
+   *   node's jobs have ended. After that, `result()` returns only a result that is already stored.
    *
    * The wait never throws, and ends at most 2 seconds after this time. Closing the app can take 2 more seconds. A finished job
    * whose outcome the database rejects is released too. If the database is down, another node rescues these jobs later, as
@@ -201,10 +202,10 @@ export interface NodeSettings {
    */
   permitGrace?: Duration | undefined;
   /**
-   * Whether Ratchet drains on SIGTERM and SIGINT if the process has no other listener for them. See
+   * Whether the node shuts down on SIGTERM and SIGINT if nothing else listens for them. See
    * docs/deployment.md#process-signals.
    *
-   * After the drain, Ratchet sends the signal again to end the process.
+   * Afterwards, Ratchet sends the process signal again to end the process.
    *
    * @defaultValue `true`
    */

@@ -54,7 +54,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
    */
   backoff?: Backoff | undefined;
   /**
-   * The time limit for one execution of a job. In a handler with steps, it applies separately to each attempt of a step,
+   * The maximum time for one execution of a job. In a handler with steps, it applies separately to each attempt of a step,
    * and to the code between two steps.
    *
    * A job definition, a schedule or an `enqueue` call can override this.
@@ -207,7 +207,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
         timeout?: Duration | undefined;
       }
     | undefined;
-  /** Limits for the in-memory buffer of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
+  /** The size of the in-memory buffer of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
   intake?:
     | {
         /**
@@ -261,7 +261,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
         /**
          * Once the steps of a job have stored this many bytes, the job fails instead of starting another step.
          *
-         * @defaultValue no limit
+         * @defaultValue none
          */
         stepBytes?: number | undefined;
         /**
@@ -297,7 +297,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
          * How long succeeded and canceled jobs are kept (at least 1h). See docs/jobs/managing.md#retention.
          *
          * A batch is kept this long after it has ended, and also while any of its jobs is stored, or while its parent is
-         * unfinished or failed.
+         * unfinished or failed. On MongoDB, expired workflow signals can stay up to this much longer.
          *
          * @defaultValue `'7d'`
          */
@@ -488,7 +488,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends NodeSettings 
   adoptCron?: boolean | undefined;
   /**
    * A function that returns your app's current transaction, so that enqueues join it. See
-   * docs/enqueueing.md#in-your-transaction.
+   * docs/clients.md#which-transaction-a-call-uses.
    *
    * This option is for apps that use `@Transactional`. An `enqueue` call without its own `transaction` option joins
    * that transaction. If the function returns `undefined`, or a client that is not in a transaction, the job is

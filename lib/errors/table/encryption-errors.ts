@@ -28,7 +28,7 @@ export const ENCRYPTION_ERRORS = {
   },
   /**
    * Encryption has not started, or a data key could not be wrapped or unwrapped. Keep the old key, fix the cause that
-   * the message names, and rotate again. See docs/command-line.md#encryption.
+   * the message names, and rotate again. See docs/security.md#rotating-a-key.
    */
   KEY_ROTATION_FAILED: {
     name: 'KeyRotationError',

@@ -149,7 +149,7 @@ export const STEP_ERRORS = {
   },
   /**
    * The handler called a wait, `ctx.call` or `ctx.all` inside a transaction of your app. Move the transaction into the steps, and
-   * redrive the job. See docs/steps.md#with-transactional.
+   * redrive the job. See docs/steps.md#a-transaction-around-steps.
    *
    * Such a call suspends the job without returning to the handler, so the transaction would never end.
    */

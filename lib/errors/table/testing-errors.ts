@@ -49,7 +49,7 @@ export const TESTING_ERRORS = {
       return `${asked}${lines.join('')}`;
     },
   },
-  /** `drain` reached its `limit`. Look for a job that enqueues itself, or a schedule that fires often. */
+  /** `tester.drain()` reached its option `limit`. Look for a job that enqueues itself, or a schedule that fires often. */
   TESTING_ENDLESS_DRAIN: {
     name: 'EndlessDrainError',
     describe: (

@@ -75,7 +75,7 @@ export type FindingCode = (typeof FINDING_CODES)[number];
  *
  * A diagnosis reads about the next 5 000 jobs in up to 500 lanes, and up to 50 000 schedules, so a count can be
  * too low. It returns up to 10 findings for each code and severity. What it says about a node is only as recent as that
- * node's last heartbeat.
+ * node's last heartbeat. While a MongoDB shard is down, a diagnosis lists no long transactions for any instance.
  */
 export interface Finding {
   readonly code: FindingCode;

@@ -20,7 +20,9 @@ export interface JobView extends ShownAttributes {
   /** What `resultGapsOf` finds in the text of the result. Parsing that text loses it. */
   readonly resultGaps?: string | undefined;
   readonly error: string | undefined;
+  /** The last value of `ctx.progress`. The dashboard draws a bar for `{ done, total }`, or for a number up to 100. */
   readonly progress: unknown;
+  /** The due time. For a workflow that waits, this is its earliest timer, or a date in the year 9999 if it has none. */
   readonly scheduledAt: Date;
   readonly createdAt: Date;
   /**
@@ -113,6 +115,8 @@ export interface WaitingForLimit {
    * - `concurrency`: all permits are taken. With `keptBy`, the first of those permits becomes free at `until` at the
    *   latest.
    * - `claim`: the limits allow the job to start, but no node has claimed it yet.
+   *
+   * If several causes apply, a paused limit comes first, then a blocked key, and then the cause whose `until` is latest.
    */
   readonly cause: 'paused' | 'hold' | 'breaker' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
   /**

@@ -64,6 +64,7 @@ export const CALL_WARNINGS = {
   RESULT_IN_SAME_LANE: `[once for each <jobName> and <awaitedJob>] The handler of job "<jobName>" is waiting for the
     result of job "<awaitedJob>" in the same lane "<lane>" (concurrency <slots>). If handlers like this fill the lane,
     no slot is left to run the jobs that they are waiting for. <advice>`,
+  /** A job awaits `result()` before its transaction has committed a workflow signal. */
   RESULT_BEFORE_SIGNAL: `[once for each <jobName>] Job "<jobName>" awaits result() after it has sent a signal in its
     transaction. The signal arrives only after the commit, so if the awaited job needs the signal, both jobs wait for
     ever. Send it with transaction: false.`,

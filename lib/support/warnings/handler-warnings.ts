@@ -7,6 +7,7 @@ export const HANDLER_WARNINGS = {
   /** A call such as `ctx.emit` has no effect, because the execution had already ended or was aborted. */
   CALLED_TOO_LATE: `[once for each <jobName> and <call>] <call> has no effect, because it was called after <when>. Await
     everything that the handler starts.`,
+  /** A job was started for unread workflow signals, but succeeded without receiving any. */
   SIGNALS_IGNORED: `[every 1m for each <jobName>] Job <jobName:value> was started for the unread signals of the business key
     <key:value>, but has succeeded without receiving any of them. They wait for the key's next job. Make the handler wait for each signal
     that signalOrStart sends to it.`,
@@ -70,6 +71,7 @@ export const HANDLER_WARNINGS = {
     right afterwards. On this node, a step of <jobName:value> no longer closes a breaker, unless a failure shows that
     the step calls the service. To avoid this, give the breaker to a child job that only calls the service.`,
 
+  /** A handler returned without awaiting a step or wait. */
   STEP_NOT_AWAITED: `[once for each <jobName>] The handler returned without awaiting <call>, so the job succeeds without
     it. Await every step and wait, and use for…of or Promise.all instead of forEach. If the call has lost a race, or is
     meant to end with the handler, no change is needed.`,
@@ -82,6 +84,7 @@ export const HANDLER_WARNINGS = {
     slow work between two steps. Move that work into a step.`,
   /** A job has many steps, and every replay reads them all. Use `ctx.all`, or enqueue another job. */
   STEPS_MANY: 'This job has <count> steps, and every replay has to read all of them. <fix>',
+  /** A job has large step results, which every replay must read. */
   STEPS_LARGE: `[once for each <jobName>] The steps of this job have recorded more than <size>, and every replay has to
     read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set
     limits.stepBytes.`,

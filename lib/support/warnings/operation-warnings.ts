@@ -4,11 +4,13 @@ import { DOCS } from './warning.js';
 const RUNBOOK = `runbook: ${DOCS}/operations.md`;
 
 export const OPERATION_WARNINGS = {
-  /** A node has stopped without a drain, and its jobs are rescued. See docs/operations.md#node_crashed. */
+  /** A node has stopped without a shutdown, and its jobs are rescued. See docs/operations.md#node_crashed. */
   NODE_CRASHED: `<what> <advice> (${RUNBOOK}#node_crashed)`,
+  /** The database does not acknowledge this node's heartbeats. See docs/operations.md#node_silent. */
   NODE_SILENT: `Node <node>: The database has not acknowledged a heartbeat for <ageMs> ms (heartbeat.grace is <graceMs>
     ms). The node claims no jobs until a heartbeat succeeds, and other nodes may take over its running jobs.
     (${RUNBOOK}#node_silent)`,
+  /** This node's event loop was blocked. See docs/operations.md#node_stalled. */
   NODE_STALLED: `[every 10s] Node <node>: The event loop was blocked for <lagMs> ms. <which>. Move CPU-intensive work to
     a worker thread. (${RUNBOOK}#node_stalled)`,
   NODE_DRAINED: `[until resolved] Node <node> was drained manually. It opens no buckets and claims no jobs until you
@@ -41,6 +43,7 @@ export const OPERATION_WARNINGS = {
   SCHEDULE_KEY_OF_OTHER_TENANT: `[once for each <schedule>] The recurring schedule <schedule:value> skipped a run,
     because a job of another tenant holds its businessKey. Put the tenant into the key, or remove perTenant: false from the
     job and save the schedule again.`,
+  /** A schedule skipped a run, because a retry, a wait or jitter had delayed its earlier job. */
   SCHEDULE_SKIPPED_BY_DELAY: `[once for each <jobName>] The recurring schedule <schedule:value> skipped its run of
     <time>, because a retry, a wait or jitter had delayed the earlier job <id>. To keep such runs, set overlap:
     'queue'.`,
@@ -49,6 +52,7 @@ export const OPERATION_WARNINGS = {
     the method stop when ctx.signal is aborted.`,
   SCHEDULE_RETRY_SKIPPED: `The job is not retried, because the schedule <schedule:value> would skip its next run. To
     retry anyway, set maxRetries on the schedule.`,
+  /** A schedule has missed so many occurrences that counting them is slow. */
   SCHEDULE_COUNT_SLOW: `The recurring schedule <schedule:value> has missed so many occurrences since <since> that
     counting them has already taken <seconds> s. The schedule will run when the count is done. To drop the missed
     occurrences instead, pause the schedule and then resume it.`,
@@ -56,6 +60,7 @@ export const OPERATION_WARNINGS = {
   SCHEDULE_RETURNED: `The recurring schedule <schedule:value> is back, and has missed <count#run>. It was removed at
     <removedAt>, because no live node had declared it for recurring.convergence. That removal also canceled its queued
     runs. To run the schedule once, call trigger().`,
+  /** A schedule has left out runs, because no live node enabled it. */
   SCHEDULE_RUNS_LEFT_OUT: `The recurring schedule <schedule:value> has left out <count#run> since <since>, because no
     live node enabled it. The option misfire only applies if a node enables the same times again within five minutes.
     To run the schedule once, call trigger().`,
@@ -69,7 +74,7 @@ export const OPERATION_WARNINGS = {
   COORDINATOR_DOWN: `[every 1s] <problem> (${RUNBOOK}#coordinator_down)`,
   /** New jobs go to the spool, because the database does not save them. See docs/operations.md#spool_active. */
   SPOOL_ACTIVE: `<problem> (${RUNBOOK}#spool_active)`,
-  /** A wrong clock shifts the delays and signals of spooled jobs. See docs/operations.md#clock_skew. */
+  /** A wrong clock shifts the times of spooled jobs. See docs/operations.md#clock_skew. */
   SPOOL_CLOCK_SKEW: `<sentence> It also shifts the delays and signals of the jobs that this process has spooled since
     its start, if another process restores those jobs from spool.put. <fix> (${RUNBOOK}#clock_skew)`,
   /** The times of a job from the spool come from a clock that was never compared with the database's. */
@@ -83,6 +88,7 @@ export const OPERATION_WARNINGS = {
     remove it from its pool. That is harmless if your code began a READ ONLY transaction. If instead the primary has
     changed, restart the app, because writes on that connection fail until the pool closes it. For the future, limit the
     lifetime of connections with maxLifetimeSeconds in a pg Pool, or with max_lifetime in postgres.js.`,
+  /** The node could not open an extra connection for outcomes. See docs/postgresql.md#connections. */
   CONNECTION_SHARED: `[once] Could not open an extra database connection for job outcomes (<error>). Outcomes share an
     existing connection instead, which is slower but loses nothing. Allow each node the number of connections that
     ${DOCS}/postgresql.md lists.`,

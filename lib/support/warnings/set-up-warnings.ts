@@ -11,14 +11,17 @@ export const SET_UP_WARNINGS = {
     should only enqueue, set worker: false.`,
   BOOT_HOOKS_SLOW: `No jobs are running yet, because the app's onApplicationBootstrap hooks have not finished after
     <seconds> s. If a hook needs jobs to run, call RatchetRuntime.start() at the beginning of that hook.`,
+  /** The node has shut down, but the app is not closing. */
   APP_NOT_CLOSING: `The drain has ended, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting
     for an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, or create the
     app with forceCloseConnections: true.`,
   NODE_WITHOUT_HANDLERS: `Node <node> has no @Job handler so far. It can enqueue jobs, but does not run any. To run jobs
     here, add the class with the @Job methods to the providers of a module that is not loaded lazily, or use
     RatchetHandlers.`,
+  /** Ratchet cannot start yet, because it still waits for its `DataSource`. */
   DATA_SOURCE_PENDING: `Ratchet cannot start yet, because it is still waiting for <module> to create dataSource <label>.
     Check that the DataSource does not depend on Ratchet, because each would then wait for the other.`,
+  /** `heartbeat.interval` does not fit `heartbeat.grace`. */
   HEARTBEAT_INTERVAL_UNUSABLE: `heartbeat.interval (<baseMs> ms) is outside the usable range. <beats> The usable range
     depends on heartbeat.grace, which is <graceMs> ms. Remove heartbeat.interval<orElse?>.`,
   /** The heartbeat has no thread, so a handler that blocks the event loop can make the node look dead. */
@@ -37,6 +40,7 @@ export const SET_UP_WARNINGS = {
   GROUP_MEMBERS_DIFFER: `The group <group:value> has the members <own> in this process, but <other> on node
     <node:value>. So pick() sends some keys to different instances, and their jobs lose their order and deduplication.
     Give the same members to every process that calls pick().`,
+  /** A node's version of Ratchet is too old to count the costs of a rate limit. */
   COST_IGNORED: `[every 10m for each <node>] Node <node:value> has a handler for the job <jobName:value>, but its nestjs-ratchet is
     too old for the cost of the limit <limit:value>. That node can run the jobs of schedules, of SQL and of old processes without
     counting their costs, so the cluster can exceed the limit. Upgrade or stop that node.`,
@@ -59,6 +63,7 @@ export const SET_UP_WARNINGS = {
   /** No live node serves a lane or priority, so this node runs its jobs. See docs/operations.md#lane_fallback. */
   LANE_FALLBACK: `No live node serves <what>, which has <jobs>. Until that is fixed, this node runs the jobs in a
     fallback bucket. <fix> <near:guess> (runbook: ${DOCS}/operations.md#lane_fallback)`,
+  /** This node has no handler for some due jobs. A large backlog of them can delay the lane's other jobs by 30 seconds. */
   JOBS_WITHOUT_HANDLER: `[once for each <lane> and <jobName>] Lane "<lane>" has due jobs that this node skips, because
     it has no handler for them or only an older version of the handler: <jobName> (<jobs> or more skipped jobs in the
     lane). Check that the class of the handler is in the "providers" of a module. A @Job in a lazily loaded module is not
@@ -69,6 +74,7 @@ export const SET_UP_WARNINGS = {
   CONTEXT_OPTION_MISSING: `[once for each <jobName>] <problem> Such jobs wait for a node that sets the option, and use
     no retries. This is normal during the deploy that adds the option. Otherwise set the option in every worker.
     <wayOut?>`,
+  /** A workflow signal is `perTenant`, but some nodes lack `context.tenant`. */
   TENANT_OPTION_MISSING: `A perTenant signal is in use, but the module option context.tenant is not set on <nodes>. Such
     a node can give one tenant's signal to another tenant's job. Deploy context.tenant to every process before you add
     perTenant.`,
@@ -117,6 +123,7 @@ export const SET_UP_WARNINGS = {
   ENCRYPTION_KEY_WEAK: `The key <name:value> in encryption.keys is not random, so anyone with a copy of the database can
     read what was encrypted with that key. Make a key from "<command>" current, and call rotateKey(). Remove the weak
     key only afterwards.`,
+  /** One instance lacks the option `encryption`, so its jobs are stored unencrypted. */
   INSTANCE_UNENCRYPTED: `[once] The instance "<encrypting>" has the option encryption, but the instance "<name>" does
     not, so its jobs are stored unencrypted. Each instance needs the option. If plain jobs are intended, set the option
     with write: false.`,
