@@ -217,8 +217,9 @@ export class JobScheduler extends JobActions {
    * Saves the jobs of an entry that `spool.put` received. Acknowledge the entry only afterwards. Safe to repeat for 30
    * days, also on several nodes at once.
    *
-   * Deliver the entries in order. Concurrent calls in one process are put into the right order. After an error that needs no
-   * operator, repeat the call until it succeeds, before you restore the next entry.
+   * Deliver the entries in order, to the scheduler of the instance that has spooled them. Concurrent calls in one process are put
+   * into the right order. After an error that needs no operator, repeat the call until it succeeds, before you restore the next
+   * entry.
    *
    * @throws `SPOOL_ENTRY_INVALID` or `SPOOL_ENTRY_REFUSED` if an operator must look at the entry. Otherwise try again.
    */

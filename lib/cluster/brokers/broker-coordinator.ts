@@ -27,7 +27,11 @@ import { type Broker, ENDED_DURING_LOGIN } from './broker.js';
 import { PermanentlyClosed, Link } from './link.js';
 import { withoutSecrets } from './source.js';
 
-/** The options of every {@link BrokerCoordinator}, such as `RedisCoordinator`. */
+/**
+ * The options of every {@link BrokerCoordinator}, such as `RedisCoordinator`.
+ *
+ * The connection to the broker keeps the process alive, so end a script with `app.close()`.
+ */
 export interface BrokerOptions {
   /**
    * The Redis channel, NATS subject, RabbitMQ exchange or JMS topic. If apps with different databases share a broker,
@@ -36,7 +40,13 @@ export interface BrokerOptions {
    * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance (docs/scaling.md#named-instances)
    */
   readonly channel?: string | undefined;
-  /** How often Ratchet tests the connection with a message (100ms–1h). @defaultValue `'15s'` */
+  /**
+   * How often Ratchet tests the connection with a message (100ms–1h).
+   *
+   * Ratchet notices a silent connection after about this time plus `timeout`, and then keeps trying to reconnect.
+   *
+   * @defaultValue `'15s'`
+   */
   readonly pingInterval?: Duration | undefined;
   /** The longest wait for a connection or a reply (100ms–1h). @defaultValue `'10s'` */
   readonly timeout?: Duration | undefined;

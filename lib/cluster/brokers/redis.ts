@@ -21,6 +21,7 @@ export type { BrokerOptions, BrokerSource };
  *
  * - A database number or a `keyPrefix` does not separate the messages of two apps, so set the option `channel`.
  * - For Sentinel, use `ioredis`. For Redis Cluster, pass the URL of the cluster or of any of its nodes.
+ * - Version 4 of `ioredis` ignores the user name in a URL.
  *
  * @example
  * ```ts

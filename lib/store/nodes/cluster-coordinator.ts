@@ -89,6 +89,12 @@ export interface CoordinatorHealth {
  * Carries wakeups and signals between nodes. These messages are only hints: a lost message delays a job, but never
  * loses it. No method may throw, and correctness must never depend on a message.
  *
+ * After a lost message, a node finds a new job with its next poll, and a cancel with its next heartbeat.
+ *
+ * If the node that was chosen for a new job is slow or gone, another node takes the job. The metric
+ * `ratchet_wakeups_taken_over_total` counts that, and rises slowly even in a healthy cluster. If the metric counts a large share
+ * of your jobs while nodes have free slots, look for handlers that block the event loop.
+ *
  * To write your own coordinator, extend {@link BroadcastCoordinator}, and test it with `describeCoordinatorContract`
  * from `nestjs-ratchet/testing`. If you extend this class directly, implement `announceAvailability` and
  * `registerAvailabilityListener`, and pass on the `ticket` and `hasLimits` of each wakeup. Otherwise every node queries

@@ -15,6 +15,9 @@ import type { TransactionEnd } from './transaction-end.js';
  * Lets Ratchet write inside the app's own transactions. A *handle* is the object that the app has, such as an ORM's
  * manager or a driver's session. `Tx` is the store's own representation of that transaction, which the engine passes to
  * the store's other parts.
+ *
+ * A write must happen inside the transaction that the app has passed, or not at all. Either make the commit and the rollback
+ * wait for the write, or reject a write that arrives after the transaction has ended.
  */
 export interface Transactions<Tx = unknown> {
   /**

@@ -15,6 +15,9 @@ export type { MongoStoreOptions };
  * Creates a store that keeps jobs in MongoDB 7 or later. The server must be a replica set, which may have only one
  * member, or a sharded cluster. The names of the collections start with the module option `schema`, as in `ratchet.job`.
  *
+ * Stored jobs do not move when you change the database's name, so check that name in the log line at boot. An app with only
+ * this store can leave the peer dependency `pg` out of its image or bundle.
+ *
  * docs/mongodb.md lists the main differences from PostgreSQL. These are rarer:
  *
  * - If an index is missing, as after `mongorestore --noIndexRestore`, the next boot or `migrate` creates it, and
