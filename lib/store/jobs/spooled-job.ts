@@ -16,8 +16,9 @@ export interface SpooledJob extends NewJob {
 }
 
 /**
- * An insert that committed without a reply leaves no receipt, so `restore` looks for the job itself. A job that keeps its
- * history can be found for at least this long, which is both the shortest retention and the life of a discard's note.
+ * An ordinary insert writes no receipt, because that would cost a row for every job. So `restore` looks for the job itself, in
+ * case its insert has committed without a reply. A job that keeps its history can be found for at least this long, which is
+ * both the shortest retention and the life of a discard's note.
  */
 export const MIN_TRACE_MS = 3_600_000;
 /** In a spare instance, each entry is a job whose name consists of this prefix and the name of the main instance. */

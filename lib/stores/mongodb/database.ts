@@ -247,6 +247,7 @@ export class Database {
   /**
    * Runs `work` in a short transaction, and repeats it after a write conflict. Claims and ordinary outcomes avoid
    * transactions, because the documents of a frozen process stay locked until `AbandonedTransactions` ends its transaction.
+   * Not every server allows that, and the server itself takes 60 to 90 seconds, which is longer than the default `heartbeat.grace`.
    *
    * @param claim - The claim for which the transaction writes. The rescue of that claim aborts the transaction.
    */

@@ -293,6 +293,7 @@ export class SettlementMaker implements StepsOutcome {
     return verdict.usesRetry ? undefined : verdict;
   }
 
+  /** A hold is stored as an ordinary snooze in an outage. So the outage's clock gives the delay, and ends the hold after a day. */
   holdDelayMs(): number | undefined {
     if (this.parts.failsOnChangedSteps) return undefined;
     const outageMs = this.#isInOtherOutage ? 0 : (this.job.outageMs ?? 0);
