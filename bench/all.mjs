@@ -1,6 +1,6 @@
 /**
- * `npm run bench:all -- <folder> [--only a,b] [--brokers url,url]` runs every benchmark of docs/performance.md, one after
- * another, and saves each output in the folder. A part whose output is already there is left out, so a run can be continued.
+ * `npm run bench:all -- <folder> [--only a,b] [--brokers url,url]` runs the benchmarks of docs/performance.md and
+ * results.md, one after another, and saves each output in the folder. A part whose output is already there is left out, so a run can be continued.
  * The machine must be idle, and needs `mongod` and `redis-server` on the PATH.
  */
 import { spawnSync } from 'node:child_process';
@@ -34,6 +34,8 @@ const PARTS = {
   operators: ['operators.mjs'],
   upgrade: ['upgrade.mjs'],
   'dashboard-stall': ['dashboard-stall.mjs'],
+  move: ['move.mjs'],
+  memory: ['memory.mjs', '--minutes', '10'],
 };
 
 const names = values.only?.split(',') ?? Object.keys(PARTS);

@@ -164,7 +164,7 @@ export const SYNTAX = {
     missingWord: 'Specify the lane, node or bucket to drain.',
   },
   signal: {
-    summary: 'Send a signal to the jobs that wait for it',
+    summary: 'Send a workflow signal to the jobs that wait for it',
     usages: [
       ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
     ],

@@ -109,7 +109,7 @@ export function makeInstruments() {
     }),
     waiting: new Gauge({
       name: 'ratchet.backlog.waiting_jobs',
-      help: 'Number of jobs in the whole cluster that wait for a limit, or for a signal, a time or a batch.',
+      help: 'Number of jobs in the whole cluster that wait for a limit, or for a workflow signal, a time or a batch.',
       labels: [...LANE_PRIORITY_LABELS, 'reason'],
     }),
     oldest: new Gauge({
@@ -187,7 +187,7 @@ export function makeInstruments() {
     }),
     changedSteps: new Gauge({
       name: 'ratchet.steps.changed',
-      help: 'Is 1 from when this node holds a job whose recorded step its code does not reach, until that job is due again.',
+      help: '1 while this node holds a job whose code does not reach a recorded step, until that job is due again.',
       labels: ['name', 'step'],
     }),
     slots: new Gauge({

@@ -69,6 +69,11 @@ export class NodeRecurring {
     return this.#nodeScopeRunner?.running ?? 0;
   }
 
+  /** When this process first registered. Its later registrations pass that time on, to keep its rank among the nodes. */
+  get bootedAtMs(): number | undefined {
+    return this.#agreement.bootedAtMs;
+  }
+
   /**
    * Saves this node's `@Recurring` schedules in the database, and only then wakes the dormant ones. Call this before the
    * node starts to run jobs.
@@ -101,6 +106,7 @@ export class NodeRecurring {
    * @throws The errors of {@link ScheduleRegistration.restore}.
    */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
+    this.#agreement.expectNews();
     await this.#wake(until, this.#parts.annotated);
     this.dueIn(0);
   }

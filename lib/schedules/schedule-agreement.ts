@@ -28,6 +28,7 @@ import {
   decidingVotes,
   describeDisagreement,
   describeTiming,
+  inBootOrder,
   liveNodes,
   type Vote,
   votesOf,
@@ -65,11 +66,7 @@ export class ScheduleAgreement {
   /** The disagreement that was last logged, by schedule id. */
   readonly #warned = new Map<string, string>();
   #node: NodeRef | undefined;
-  /**
-   * The epochs of the nodes that had booted before this node, by their ids. The order of the nodes cannot say this later,
-   * because a node that registers again after a silence moves to the end, although it may have old code.
-   */
-  #elders: ReadonlyMap<string, string> | undefined;
+  #bootedAtMs: number | undefined;
   /** The number of nodes at the last check. Undefined if that check has not completed. */
   #nodeCount: number | undefined;
   /** True if a schedule may have changed since the last check. A node can come and go between two heartbeats. */
@@ -81,6 +78,11 @@ export class ScheduleAgreement {
   constructor(private readonly parts: ScheduleAgreementParts) {
     const specs = parts.annotated.map(({ spec }) => spec).filter(({ scope }) => scope === 'cluster');
     this.#own = new Map(specs.map((spec) => [spec.id, spec]));
+  }
+
+  /** When this process first registered, by the database's clock. Undefined until the first check. */
+  get bootedAtMs(): number | undefined {
+    return this.#bootedAtMs;
   }
 
   /** Runs `register`, which saves this node's schedules, and then compares them with those of the other nodes. */
@@ -107,11 +109,16 @@ export class ScheduleAgreement {
     this.#node = node;
     if (this.#own.size === 0) return;
     this.#listeners ??= [
-      this.parts.messages.onWakeupOf(RECURRING_LANE, () => void (this.#hasNews = true)),
+      this.parts.messages.onWakeupOf(RECURRING_LANE, () => this.expectNews()),
       this.parts.events.on('beat', ({ nodes }) => {
         if (nodes !== this.#nodeCount || this.#hasNews || this.#disputed.size > 0) void this.#check();
       }),
     ];
+  }
+
+  /** Makes a check follow the next heartbeat, because a schedule may have changed. */
+  expectNews(): void {
+    this.#hasNews = true;
   }
 
   /** If the check changes a due schedule, the store then refuses to fire that schedule under its old revision. */
@@ -185,11 +192,11 @@ export class ScheduleAgreement {
       if (this.#isStopped()) return;
       const nodes = await this.parts.nodes.nodes();
       if (this.#isStopped()) return;
-      this.#elders ??= this.#eldersAmong(nodes);
+      this.#bootedAtMs ??= nodes.find(({ id }) => id === this.#node?.id)?.startedAt.getTime();
       const votes = votesOf(this.#live(nodes));
       const rows = schedules.filter((row) => isComparable(row) && this.#hasValidRule(row));
       const writes = rows.flatMap((row) => {
-        const spec = row.template.unreadable ? undefined : this.#wanted(row, votes.get(row.id) ?? [], nodes);
+        const spec = row.template.unreadable ? undefined : this.#wanted(row, votes.get(row.id) ?? []);
         const write = spec && resumingWrite(spec, row, now, this.parts);
         return write ? { row, write: spec.enabled ? write : suspending(write, row, now) } : [];
       });
@@ -207,28 +214,13 @@ export class ScheduleAgreement {
   }
 
   /** Returns what the schedule has to become, or undefined if this node leaves the schedule as it is. */
-  #wanted(row: ScheduleRow, votes: readonly Vote[], nodes: readonly NodeView[]): ScheduleSpec | undefined {
+  #wanted(row: ScheduleRow, votes: readonly Vote[]): ScheduleSpec | undefined {
     const own = this.#own.get(row.id);
     // Until the node has started, its registration writes the declarations.
     const isRegistered = this.#listeners !== undefined && !this.parts.isPostponed(row.id);
-    if (own?.enabled && isRegistered && this.#hasBootedLast(decidingVotes(votes), nodes)) return own;
+    if (own?.enabled && isRegistered && decidingVotes(votes).at(-1)?.node === this.#node?.id) return own;
     const change = this.#changeOf(row, votes);
     return change && { ...this.#asPlainAsOwn(row), ...change };
-  }
-
-  /** At most one of the deciding nodes gets true, so no two nodes undo each other's writes. */
-  #hasBootedLast(deciding: readonly Vote[], nodes: readonly NodeView[]): boolean {
-    const others = nodes.filter(
-      ({ id }) => id !== this.#node?.id && deciding.some(({ node }) => node === id),
-    );
-    return (
-      others.length < deciding.length && others.every(({ id, epoch }) => this.#elders?.get(id) === epoch)
-    );
-  }
-
-  #eldersAmong(nodes: readonly NodeView[]): Map<string, string> {
-    const position = nodes.findIndex(({ id }) => id === this.#node?.id);
-    return new Map(nodes.slice(0, Math.max(position, 0)).map(({ id, epoch }) => [id, epoch]));
   }
 
   #changeOf(row: ScheduleRow, votes: readonly Vote[]): Partial<ScheduleSpec> | undefined {
@@ -243,10 +235,10 @@ export class ScheduleAgreement {
     return { enabled: true, expression, timeZone, from, until };
   }
 
-  /** Returns the nodes that count, or no nodes while the list lacks this node and its settings. */
+  /** Returns the nodes that count, oldest first, or no nodes while the list lacks this node and its settings. */
   #live(nodes: readonly NodeView[]): NodeView[] {
     const own = nodes.find(({ id }) => id === this.#node?.id);
-    return own?.scheduleSettings ? liveNodes(nodes, this.parts.graceMs) : [];
+    return own?.scheduleSettings ? inBootOrder(liveNodes(nodes, this.parts.graceMs)) : [];
   }
 
   /** A drained node keeps a dispute open, because it can come back without changing the number of nodes. */

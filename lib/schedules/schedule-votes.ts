@@ -22,7 +22,7 @@ export const AGREE_ON_SCHEDULE =
   'Unless this is intended or a deploy is under way, give all nodes the same code and `overrides.schedules`.';
 
 /** Returns the settings that a node reports. Schedules with the scope `node` are left out, because each node decides. */
-export function settingsOf(annotated: readonly AnnotatedSchedule[]): ScheduleSettings[] {
+export function settingsOf(annotated: readonly AnnotatedSchedule[], bootedAtMs?: number): ScheduleSettings[] {
   return annotated
     .filter(({ spec }) => spec.scope === 'cluster')
     .map(({ spec: { id, expression, timeZone, enabled, from, until }, override }) => ({
@@ -30,6 +30,7 @@ export function settingsOf(annotated: readonly AnnotatedSchedule[]): ScheduleSet
       ...(override?.enabled !== undefined && { isConfigured: true }),
       ...(from && { fromMs: from.getTime() }),
       ...(until && { untilMs: until.getTime() }),
+      ...(bootedAtMs !== undefined && { bootedAtMs }),
     }));
 }
 
@@ -43,6 +44,13 @@ export function liveNodes<Node extends Liveness>(nodes: readonly Node[], default
     ({ state, drainedAt, heartbeatAt, graceMs = 0 }) =>
       state === 'running' && !drainedAt && newestMs - heartbeatAt.getTime() <= (graceMs || defaultGraceMs),
   );
+}
+
+/** Sorts the nodes by the boot of their processes. A node that registers again after a silence has no newer code than before. */
+export function inBootOrder(nodes: readonly NodeView[]): NodeView[] {
+  const bootOf = (node: NodeView): number =>
+    node.scheduleSettings?.[0]?.bootedAtMs ?? node.startedAt.getTime();
+  return nodes.toSorted((one, other) => bootOf(one) - bootOf(other) || (one.id < other.id ? -1 : 1));
 }
 
 /** Returns the votes by schedule id, in the order of the nodes. */

@@ -348,7 +348,8 @@ function assembleMembership(
     store: nodes,
     retries,
     id: identity.nodeId(),
-    describe: () => describeNode(version, settings, served.lanes, served.all, annotated, groupMembers),
+    describe: () =>
+      describeNode(version, settings, served.lanes, served.all, annotated, groupMembers, node().bootedAtMs),
     isDrainedByHand: (): boolean => buckets.isDrainedByHand,
     onRenamed: (ref) => node().renamed(ref),
   });

@@ -334,9 +334,9 @@ export class ScheduleControl {
     // The pauses come first, so that a tenant's call fails before it has deleted anything.
     const staying: string[] = [];
     for await (const rows of schedulePages(store, { tag, origin: 'annotation' })) {
-      for (const { id } of rows.filter(({ paused }) => !paused)) {
-        if (!pauseAnnotated) staying.push(id);
-        else if (await this.pause(id)) count += 1;
+      for (const row of rows.filter(({ paused }) => !paused)) {
+        if (pauseAnnotated) count += Number(await this.pause(row.id));
+        else if (this.#mayChange(row)) staying.push(row.id);
       }
     }
     for await (const rows of schedulePages(store, { tag, origin: 'api', tenant: this.#caller.tenant }))

@@ -60,7 +60,7 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    *
    * They apply to the whole cluster. This is unrelated to `forRoot({ limits })`, which sets sizes in bytes.
    *
-   * @see docs/limits.md
+   * @see docs/limits.md#limits-for-the-whole-cluster
    */
   limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
   /**

@@ -103,6 +103,8 @@ export interface NodeProfile {
     /** `from` and `until` in milliseconds since 1970. They are included because they depend on the time zone. */
     readonly fromMs?: number;
     readonly untilMs?: number;
+    /** The `startedAt` of the process's first registration. Absent during that registration, and on a node of 0.4.0. */
+    readonly bootedAtMs?: number;
   }[];
   /** Always set. Without it, `explain` of 0.4.0 would say that the node cannot continue a job's steps. */
   readonly steps?: true;

@@ -12,7 +12,7 @@ export const SET_UP_WARNINGS = {
   BOOT_HOOKS_SLOW: `No jobs are running yet, because the app's onApplicationBootstrap hooks have not finished after
     <seconds> s. If a hook needs jobs to run, call RatchetRuntime.start() at the beginning of that hook.`,
   /** The node has shut down, but the app is not closing. */
-  APP_NOT_CLOSING: `The drain has ended, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting
+  APP_NOT_CLOSING: `The node has shut down, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting
     for an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, or create the
     app with forceCloseConnections: true.`,
   NODE_WITHOUT_HANDLERS: `Node <node> has no @Job handler so far. It can enqueue jobs, but does not run any. To run jobs

@@ -20,6 +20,7 @@ export function describeNode(
   handlers: readonly RegisteredHandler[],
   schedules: readonly AnnotatedSchedule[],
   groupMembers: readonly string[] | undefined,
+  bootedAtMs: number | undefined,
 ): NodeDescription {
   const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
     expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
@@ -44,7 +45,7 @@ export function describeNode(
       placements: handlers.map(({ definition: job }) => [job.lane, rankOf(job.priority), needsTenant(job)]),
       ...(settings.context?.tenant !== undefined && { tenantField: settings.context.tenant }),
       ...(groupMembers && { groupMembers }),
-      ...(schedules.length > 0 && { schedules: settingsOf(schedules) }),
+      ...(schedules.length > 0 && { schedules: settingsOf(schedules, bootedAtMs) }),
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       ...(chunked.length > 0 && { chunked }),
       ...(settings.encryption && { plainNames: plainNamesOf(handlers) }),

@@ -108,6 +108,10 @@ export class WorkerNode {
     return this.#sum(({ running }) => running.size) + (this.parts.recurring?.running ?? 0);
   }
 
+  get bootedAtMs(): number | undefined {
+    return this.parts.recurring?.bootedAtMs;
+  }
+
   /** The number of job outcomes that the database refuses to save, even when each is sent in its own request. */
   get refused(): number {
     return this.#sum(({ outbox }) => outbox.parked);

@@ -38,6 +38,14 @@ class OffInCode {
   digest(): void {}
 }
 
+function declaring(to: string, options: object = {}): Type {
+  class Digests {
+    @Recurring('@monthly', { id: 'digest', payload: { to }, ...options })
+    digest(_payload: { to: string }): void {}
+  }
+  return Digests;
+}
+
 async function boot(
   nodeId: string,
   digest: ScheduleOverride,
@@ -316,13 +324,6 @@ describe('nodes that disagree about a schedule', () => {
     ['has run for a while', true],
     ['is gone before their next heartbeat', false],
   ])('go back to their payload and options after a canary that %s', async (_name, stays) => {
-    const declaring = (to: string, options: object = {}): Type => {
-      class Digests {
-        @Recurring('@monthly', { id: 'digest', payload: { to }, ...options })
-        digest(_payload: { to: string }): void {}
-      }
-      return Digests;
-    };
     const app = await boot('a', {}, declaring('customers'), QUICK);
     await boot('b', {}, declaring('customers'), QUICK);
     const before = await stored(app);
@@ -335,6 +336,19 @@ describe('nodes that disagree about a schedule', () => {
     await canary.close();
     await until(async () => (await stored(app)).overlap === 'skip');
     expect(await stored(app)).toMatchObject({ template: before.template, nextAt: before.nextAt });
+  });
+
+  it('follow the node that booted last, although an older node has registered again since', async () => {
+    const app = await boot('a', {}, declaring('old'), QUICK);
+    await boot('b', {}, declaring('new'), QUICK);
+    const { nodes } = connectionOf(app);
+    await nodes.removeNode((await nodes.nodes())[0]!);
+    await until(async () => (await nodes.nodes()).at(-1)?.id === 'a' && (await nodes.nodes()).length === 2);
+    await (await boot('c', {}, declaring('canary'), QUICK)).close();
+    const payload = async () =>
+      (await app.get(RecurringScheduler).get('digest'))?.job.payload as { to: string };
+    await until(async () => (await payload()).to !== 'canary');
+    expect(await payload()).toEqual({ to: 'new' });
   });
 
   it('do not count a node while an operator has drained it', async () => {

@@ -389,6 +389,8 @@ describe("the schedules in a tenant's context", () => {
       expect(await idsIn(recurring.listAll())).toEqual(['north']);
       expect(await recurring.get('purge')).toMatchObject({ paused: false });
       expect(await recurring.occurrences('purge')).toEqual([]);
+      expect(await recurring.cancelRecurringJobsByTag('upkeep')).toBe(1);
+      expect(apps.lines(/SCHEDULES_NOT_DELETED/)).toEqual([]);
 
       await (await recurring.forAllTenants().trigger('purge')).job!.result();
       expect(await recurring.forAllTenants().pause('purge')).toBe(true);

@@ -61,6 +61,15 @@ describe('a value with white space at one end', () => {
     expect(await scheduler.get(id)).toMatchObject({ lane: 'default' });
   });
 
+  it('includes single quotes that cmd.exe has kept, which store no tenant', async () => {
+    const { scheduler } = await boot();
+    expect(await run('enqueue sync --payload "a" --tenant ?', "'7'")).toMatchObject({
+      code: 4,
+      err: expect.stringContaining(`"'7'" includes its single quotes`),
+    });
+    expect(await scheduler.count({})).toBe(0);
+  });
+
   it('is shown escaped if the character is invisible', async () => {
     await boot();
     expect((await run('jobs --tenant ?', '\ufeffacme')).err).toContain('"\\u{feff}acme"');
