@@ -2866,7 +2866,7 @@ declare
   options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, payload,
-    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text, null);
 end
 $ratchet$;
 
@@ -4969,6 +4969,19 @@ begin
 end
 $ratchet$;
 
+-- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
+-- The owner's tenant can be unknown, as unstored_tenant says.
+create or replace function "ratchet".take_key(
+  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
+  tenant_field text default null::text, out id uuid, out name text, out tenant text
+)
+returns record language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  select k.id, k.name, k.tenant into id, name, tenant
+    from take_key(new_key, new_id, new_name, new_tenant, expiry, offset_ms, jsonb_build_object('tenant_field', tenant_field), false) k;
+end
+$ratchet$;
+
 -- Returns the live job that holds another form of a business key, as findHolder in store/rules/keys.ts does. That is a job of
 -- the same name that holds the key's twin, or that holds the key in any scope if the taker has no tenant.
 create or replace function "ratchet".twin_holder(job_name text, key text, tenant text)
@@ -5349,9 +5362,24 @@ $ratchet$;
 --   there.
 -- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
 -- - options_text and payload_text are those arguments as the caller wrote them, and give the order of the keys.
+create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return _enqueue_job(job_name, job_payload, options, null, null);
+end
+$ratchet$;
+
+-- Does the work of every variant of "enqueue": checks the options, calls insert_job, and turns a rejection into an error.
+--
+-- No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
+-- scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
+-- - A JSON null counts as an absent option.
+-- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
+--   there.
+-- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
+-- - options_text and payload_text are those arguments as the caller wrote them, and give the order of the keys.
 create or replace function "ratchet"._enqueue_job(
-  job_name text, job_payload jsonb, options jsonb, options_text text default null::text,
-  payload_text text default null::text
+  job_name text, job_payload jsonb, options jsonb, options_text text, payload_text text
 )
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare

@@ -78,9 +78,7 @@ update "ratchet".bucket b set status = 'lost', epoch = b.epoch + 1, status_at = 
   from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
 
 drop function if exists "ratchet".reserve_failure_job(), "ratchet".keep_due_time_in_range(), "ratchet".complete_occurrence_job(),
-  "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease(), "ratchet"._enqueue_job(text, jsonb, jsonb);
-
-drop function if exists "ratchet".take_key(text, uuid, text, text, timestamptz, float8, text);
+  "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease();
 
 -- The rows only matter to open transactions, which end with the server.
 create unlogged table if not exists "ratchet".key_lock (

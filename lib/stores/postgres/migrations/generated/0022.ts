@@ -74,9 +74,7 @@ update $schema$.bucket b set status = 'lost', epoch = b.epoch + 1, status_at = c
   from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
 
 drop function if exists $schema$.reserve_failure_job(), $schema$.keep_due_time_in_range(), $schema$.complete_occurrence_job(),
-  $schema$.drop_occurrence_after_end(), $schema$.check_retention_lease(), $schema$._enqueue_job(text, jsonb, jsonb);
-
-drop function if exists $schema$.take_key(text, uuid, text, text, timestamptz, float8, text);
+  $schema$.drop_occurrence_after_end(), $schema$.check_retention_lease();
 
 -- The rows only matter to open transactions, which end with the server.
 create unlogged table if not exists $schema$.key_lock (
@@ -1004,7 +1002,7 @@ end
 $ratchet$;
 
 create or replace function $schema$._enqueue_job(
-  job_name text, job_payload jsonb, options jsonb, options_text text default null, payload_text text default null
+  job_name text, job_payload jsonb, options jsonb, options_text text, payload_text text
 )
 returns uuid language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -1223,6 +1221,13 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+returns uuid language plpgsql set search_path to $schema$, pg_temp as $ratchet$
+begin
+  return _enqueue_job(job_name, job_payload, options, null, null);
+end
+$ratchet$;
+
 create or replace function $schema$._enqueue_key_order(written text, given jsonb) returns text
 language plpgsql immutable strict set search_path = $schema$, pg_temp as $ratchet$
 declare
@@ -1282,7 +1287,7 @@ declare
   options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, payload,
-    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text, null);
 end
 $ratchet$;
 
@@ -2174,6 +2179,15 @@ begin
     update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
     select twin.job_id, twin.name, twin.tenant into id, name, tenant;
   end if;
+end
+$ratchet$;
+
+create or replace function $schema$.take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
+  tenant_field text default null, out id uuid, out name text, out tenant text)
+language plpgsql set search_path to $schema$, pg_temp as $ratchet$
+begin
+  select k.id, k.name, k.tenant into id, name, tenant
+    from take_key(new_key, new_id, new_name, new_tenant, expiry, offset_ms, jsonb_build_object('tenant_field', tenant_field), false) k;
 end
 $ratchet$;
 

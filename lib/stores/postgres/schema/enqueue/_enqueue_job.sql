@@ -8,7 +8,7 @@
 -- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
 -- - options_text and payload_text are those arguments as the caller wrote them, and give the order of the keys.
 create or replace function "ratchet"._enqueue_job(
-  job_name text, job_payload jsonb, options jsonb, options_text text default null, payload_text text default null
+  job_name text, job_payload jsonb, options jsonb, options_text text, payload_text text
 )
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -224,5 +224,13 @@ begin
   -- A node does not look for jobs with limits after the wakeup for a due job.
   if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;
   return new_job.id;
+end
+$ratchet$;
+
+-- The signature of schema 21. An enqueue that runs during migration 22 can be about to enter this function, so it must stay.
+create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return _enqueue_job(job_name, job_payload, options, null, null);
 end
 $ratchet$;

@@ -19,7 +19,7 @@ declare
   options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, payload,
-    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text, null);
 end
 $ratchet$;
 

@@ -37,3 +37,13 @@ begin
   end if;
 end
 $ratchet$;
+
+-- The signature of schema 21. An enqueue that waits for migration 22 is inside this function or calls it next, and would fail if it were dropped.
+create or replace function "ratchet".take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
+  tenant_field text default null, out id uuid, out name text, out tenant text)
+language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  select k.id, k.name, k.tenant into id, name, tenant
+    from take_key(new_key, new_id, new_name, new_tenant, expiry, offset_ms, jsonb_build_object('tenant_field', tenant_field), false) k;
+end
+$ratchet$;
