@@ -1,6 +1,6 @@
 /**
- * `npm run bench:all -- <folder> [--only a,b] [--brokers url,url]` runs the benchmarks of docs/performance.md and
- * results.md, one after another, and saves each output in the folder. A part whose output is already there is left out, so a run can be continued.
+ * `npm run bench:all -- <folder> [--only a,b]` runs every benchmark of docs/performance.md, one after
+ * another, and saves each output in the folder. A part whose output is already there is left out, so a run can be continued.
  * The machine must be idle, and needs `mongod` and `redis-server` on the PATH.
  */
 import { spawnSync } from 'node:child_process';
@@ -9,33 +9,27 @@ import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 
 const { values, positionals } = parseArgs({
-  options: { only: { type: 'string' }, brokers: { type: 'string' } },
+  options: { only: { type: 'string' } },
   allowPositionals: true,
 });
 if (positionals.length !== 1)
   throw new Error('Name one folder for the results, as in: npm run bench:all -- ../results');
 const folder = resolve(positionals[0]);
 
+const peers = (name, only) => ['peers/start.mjs', '--only', only, '--json', join(folder, `${name}.json`)];
+
 /** The script and the arguments of each part. */
 const PARTS = {
-  peers: ['peers/start.mjs', '--json', join(folder, 'peers.json')],
-  calls: ['peers/start.mjs', 'calls', '--size', 'usual', '--json', join(folder, 'calls.json')],
-  limits: ['limits.mjs', '--only', 'turn,busy', '--runs', '1', '--turns', '200'],
-  'old-snapshot': ['old-snapshot.mjs'],
-  steps: ['steps.mjs'],
-  chunks: ['chunks.mjs'],
+  steady: peers('steady', 'transactions,steady,trickle'),
+  backlogs: peers('backlogs', 'drain24,processes8,ordered-keys,steps1,steps5,enqueue-bulk,enqueue-single'),
+  mongodb: peers('mongodb', 'mongodb-drain,mongodb-steps,mongodb-keys,mongodb-trickle20x3'),
+  streams: peers('streams', 'tokens100,turns2'),
   encryption: ['encryption.mjs'],
-  'encryption-large': ['encryption.mjs', '--bytes', '10000', '--jobs', '2000'],
-  tenants: ['tenants.mjs'],
-  ...(values.brokers && { brokers: ['brokers.mjs', ...values.brokers.split(',')] }),
+  chunks: ['chunks.mjs'],
+  metrics: ['metrics.mjs', '5'],
+  tenants: ['tenants.mjs', '--only', 'postgres'],
   instances: ['instances.mjs'],
-  metrics: ['metrics.mjs'],
-  dashboard: ['dashboard.mjs'],
-  operators: ['operators.mjs'],
-  upgrade: ['upgrade.mjs'],
-  'dashboard-stall': ['dashboard-stall.mjs'],
-  move: ['move.mjs'],
-  memory: ['memory.mjs', '--minutes', '10'],
+  upgrade: ['upgrade.mjs', '--from', '0.4.0', '--scale', '0.1'],
 };
 
 const names = values.only?.split(',') ?? Object.keys(PARTS);
