@@ -220,7 +220,7 @@ export interface BreakerOptions<Payload = unknown> {
  * holds. The order between keys is then approximate, and the order within a key stays exact.
  *
  * - Each due job in the lane has exactly one limit, which is ordered, allows one job for each key, and has no rate.
- * - There is no breaker, hold or override for one key.
+ * - No key has a breaker, a hold or an override of its own.
  * - The limit is not shared between lanes, or between nodes with different handlers.
  * - No backup or other transaction has been open for more than about 2 s while many jobs ran.
  */

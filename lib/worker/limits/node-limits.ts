@@ -4,13 +4,7 @@
  * Whenever a permit becomes free for a waiting job, some node must be woken to use it. A node that has no jobs with limits
  * sends no admissions.
  *
- * Normally, one node at a time admits jobs. On PostgreSQL, several nodes do so at once if all of the following holds. The
- * order between keys is then approximate, and the order within a key stays exact.
- *
- * - Each due job in the lane has exactly one limit, which is ordered, allows one job for each key, and has no rate.
- * - There is no breaker, hold or override for one key.
- * - The limit is not shared between lanes, or between nodes with different handlers.
- * - No backup or other transaction has been open for more than about 2 s while many jobs ran.
+ * Normally, one node at a time admits jobs. A doc comment in jobs/definition/limits.ts lists when several nodes do so at once.
  *
  * Admissions get slower with more running jobs under limits, with more lanes and sets of handlers that share a limit, and with
  * more keys that a second limit blocks. It does not matter how many jobs wait under one key, or how many keys have their own
