@@ -190,6 +190,7 @@ export const STORE_TREATMENTS = {
     checkBatches: 'has no values',
     batch: 'has no values',
     batchProgress: 'has no values',
+    hasOnceWork: 'has no values',
   },
   streams: {
     append: 'worker uses',

@@ -227,6 +227,8 @@ export interface ChildBatches {
   stop(id: string): Promise<boolean>;
   /** Resolves to the outcome and the counts of the batch, or to undefined if the batch has not ended. */
   endOf(id: string): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts } | undefined>;
+  /** True if one of the `total` jobs of an ended batch has started work with `atMostOnce`, itself or through a child. */
+  hasOnceWork(id: string, total: number): Promise<boolean>;
   result(id: string, counts: BatchCounts, pages?: PageReader): BatchResult;
 }
 

@@ -185,6 +185,7 @@ function privateSteps(store: StepStore): StepStore {
     checkBatches: 'takes no transaction',
     batch: 'takes no transaction',
     batchProgress: 'takes no transaction',
+    hasOnceWork: 'takes no transaction',
   } satisfies Treatments<StepStore, 'ignores its transaction' | 'takes no transaction'>);
 }
 

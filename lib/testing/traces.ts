@@ -155,6 +155,7 @@ export class Traces {
       isInUse: 'only reads',
       batch: 'only reads',
       batchProgress: 'only reads',
+      hasOnceWork: 'only reads',
     } satisfies Treatments<StepStore, Unrecorded>);
   }
 }

@@ -55,6 +55,8 @@ import type { Waker } from './waker.js';
 /** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
 const CHUNK_JOBS = 1_000;
 const CHUNK_BYTES = 8_000_000;
+/** One query reads the steps of this many children, so that a large batch does not reach the time limit of a query. */
+const JOBS_PER_ONCE_CHECK = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1_000;
 /** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
@@ -173,6 +175,14 @@ export class Batches implements ChildBatches {
     const batch = await this.parts.store.batch(id);
     if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
     return batch.counts && { isGood: batch.status === 'succeeded', counts: batch.counts };
+  }
+
+  async hasOnceWork(id: string, total: number): Promise<boolean> {
+    for (let first = 0; first < total; first += JOBS_PER_ONCE_CHECK) {
+      const last = Math.min(first + JOBS_PER_ONCE_CHECK, total) - 1;
+      if (await this.parts.store.hasOnceWork(childId(id, first), childId(id, last))) return true;
+    }
+    return false;
   }
 
   result(id: string, counts: BatchCounts, pages?: PageReader): BatchResult {

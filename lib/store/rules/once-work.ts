@@ -1,6 +1,6 @@
 /**
  * Reads from a job's step records which of its work has `atMostOnce`, and which of that work a redrive must not repeat.
- * `planRedrive` and the stores call these rules. They must match `isKeptOnce` in `stores/postgres/sql/step-facts.ts`.
+ * `planRedrive` and the stores call these rules. They must match `isOnceNote` and `isKeptOnce` in `stores/postgres/sql/step-facts.ts`.
  */
 import { NOTES, ONCE, STARTED, type StepRecord } from '../steps/step-store.js';
 

@@ -56,7 +56,7 @@ export const ABANDONED = '@abandoned ';
 /** The note which says that the handler of a job with `atMostOnce` has been started. */
 export const STARTED = '@started';
 
-/** A step with `atMostOnce`, and a batch of jobs with that option, have a note with this prefix and their name. */
+/** A step with `atMostOnce` has a note with this prefix and its name. So has a batch whose jobs do such work, at any depth. */
 export const ONCE = '@once ';
 
 /** The notes that list a handler's calls to Ratchet outside its steps have this prefix, and then a number. */
@@ -535,4 +535,9 @@ export abstract class StepStore<Tx = unknown> {
   abstract removeBatches(tenant: string): Promise<number>;
   abstract batch(id: string): Promise<BatchState | undefined>;
   abstract batchProgress(id: string): Promise<BatchProgress | undefined>;
+  /**
+   * Returns `true` if a live or ended job has the note `STARTED`, or a note with the prefix `ONCE`. Only the jobs with an id
+   * from `firstId` to `lastId` count, including both.
+   */
+  abstract hasOnceWork(firstId: string, lastId: string): Promise<boolean>;
 }

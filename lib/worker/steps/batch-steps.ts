@@ -114,10 +114,29 @@ export class BatchSteps {
     for (const name of stopped) {
       for (;;) {
         replay.answers.drop(await this.#awaitEnd(name, 'own'));
-        if (await replay.busy(() => batches.endOf(this.#idOf(name)), 'own')) break;
+        if (await replay.busy(() => this.#noteStopped(name), 'own')) break;
         await this.#forgetWait(name, 'own');
       }
     }
+  }
+
+  /** Returns false if the batch has not ended. Its record stays open, so that a redrive enqueues the batch again. */
+  async #noteStopped(name: string): Promise<boolean> {
+    const end = await this.parts.node.batches.endOf(this.#idOf(name));
+    if (!end) return false;
+    const records = await this.#onceNotesOf(name, end.counts.total);
+    if (records.length > 0) await this.replay.write({ records });
+    return true;
+  }
+
+  /**
+   * Returns the note that an ended batch needs if its jobs have started work with `atMostOnce`. Without the note, a redrive
+   * would enqueue new jobs, which know nothing of that work. This job's own parent finds the note in the same way.
+   */
+  async #onceNotesOf(name: string, total: number): Promise<StepRecord[]> {
+    const note = onceNote({ name });
+    if (this.replay.records.get(note.name)) return [];
+    return (await this.parts.node.batches.hasOnceWork(this.#idOf(name), total)) ? [note] : [];
   }
 
   /** @param jobName - The name of the child of a `ctx.call`. */
@@ -160,11 +179,13 @@ export class BatchSteps {
       const record = async (): Promise<EndedRecords | undefined> => {
         const ended = await read();
         if (!ended) return undefined;
+        const { total } = JSON.parse(ended[0].value ?? '') as Required<BatchNote>;
+        const notes = await this.#onceNotesOf(name, total);
         if (replay.isEnding) throw new Halt();
         answerNo ??= replay.answers.reserve();
         const [batch, result] = [{ ...ended[0], answerNo }, ended[1] && { ...ended[1], answerNo }];
         await replay.write({
-          records: result ? [batch, result] : [batch],
+          records: [batch, ...(result ? [result] : []), ...notes],
           forget: [endOf(name)],
           advances: true,
         });

@@ -458,7 +458,7 @@ export function owedNote({ name, no }: StepRecord): StepRecord {
 }
 
 /** Returns the note which tells a redrive that this step or batch has `atMostOnce`. */
-export function onceNote({ name }: StepRecord): StepRecord {
+export function onceNote({ name }: Pick<StepRecord, 'name'>): StepRecord {
   return noteRecord(ONCE + name);
 }
 

@@ -1,6 +1,12 @@
 /** Tests which work with `atMostOnce` a redrive repeats, and that `explain` and the previews say so beforehand. */
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import {
+  defineJob,
+  defineSignal,
+  type JobContext,
+  type StepFailedError,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import { Operator } from '../../../lib/admin/operator/operator.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { aborted, type FlowHandler } from './flows.js';
@@ -10,6 +16,9 @@ const apps = new HandlerApps();
 const ONCE = { atMostOnce: true } as const;
 const Publish = defineJob<string, string>('publish', ONCE);
 const Relay = defineJob('relay');
+const Pay = defineJob<string, string>('pay');
+const Order = defineJob<string, string>('order');
+const Waiting = defineSignal('pay.waiting');
 const CHECK_FIRST = 'Check the other system first';
 const FAILED = { name: 'flow', status: 'failed' } as const;
 
@@ -17,15 +26,27 @@ function drop(): never {
   throw new TypeError('fetch failed');
 }
 
-/** Runs `handler` in a job that fails. A child `publish` throws if its text is `bad`, and `Relay` throws in its step. */
+/**
+ * Runs `handler` in a job that fails. A child `publish` throws if its text is `bad`, and `Relay` throws in its step.
+ * `Order` calls `Pay`, which publishes its text in a step with `atMostOnce`, unless the text is `free`. Until the repair,
+ * `Pay` then fails if the text is `fails`, and waits if the text is `waits`.
+ */
 async function bootFailed(handler: (...given: [...Parameters<FlowHandler>, isBroken: boolean]) => unknown) {
   let isBroken = true;
   const published: string[] = [];
   const publish = (text: string) => (published.push(text), text === 'bad' && isBroken ? drop() : text);
   const relay = (_: unknown, ctx: JobContext) => ctx.step('send', () => publish('bad'), ONCE);
+  const pay = async (text: string, ctx: JobContext) => {
+    await ctx.step('transfer', () => publish(text), { atMostOnce: text !== 'free' });
+    if (text === 'waits' && isBroken) await ctx.step('announce', () => scheduler.signal(Waiting, undefined));
+    if (text === 'waits' && isBroken) await ctx.sleep('settle', '1d');
+    if (text === 'fails' && isBroken) throw new UnrecoverableError('broken');
+    return text;
+  };
+  const order = (text: string, ctx: JobContext) => ctx.call('pay', Pay, text);
   const flow = await bootFlow(apps, (ctx, did) => handler(ctx, did, isBroken), {
     policy: { maxRetries: 0 },
-    more: { publish: [Publish, publish], relay: [Relay, relay] },
+    more: { publish: [Publish, publish], relay: [Relay, relay], pay: [Pay, pay], order: [Order, order] },
   });
   const { scheduler } = flow;
   const job = await flow.start();
@@ -143,6 +164,49 @@ describe('a redrive after a complete undo', () => {
     expect(await advice()).toContain(`the child job of step "publish". ${CHECK_FIRST}`);
     expect(await scheduler.redrive({ name: Publish }, { preview: true })).toEqual({ matched: 1, leftOut: 1 });
     expect([await repair(), published]).toEqual(['bad', ['bad', 'bad']]);
+  });
+});
+
+describe('a redrive after a complete undo, with steps that have atMostOnce in a child', () => {
+  it.each([
+    ['child', Pay],
+    ['grandchild', Order],
+  ])('keeps the result of a call whose %s has run such a step', async (_, child) => {
+    const { published, advice, repair } = await bootUndone((ctx) => ctx.call('child', child, 'good'));
+    expect(await advice()).toContain('keeps the outcome of step "child"');
+    expect([await repair(), published]).toEqual(['good', ['good']]);
+  });
+
+  it('keeps that result although the call now has another payload', async () => {
+    const { published, repair } = await bootUndone(async (ctx) =>
+      ctx.call('child', Pay, await ctx.step('text', () => (ctx.execution === 1 ? 'first' : 'second'))),
+    );
+    expect([await repair(), published]).toEqual(['first', ['first']]);
+  });
+
+  it('keeps a batch in which only the last job has run such a step', async () => {
+    const { published, repair } = await bootUndone(
+      async (ctx) => (await ctx.all('children', Pay, ['free', 'good'])).succeeded,
+    );
+    expect([await repair(), published.toSorted()]).toEqual([2, ['free', 'good']]);
+  });
+
+  it('runs a child again that has run no such step', async () => {
+    const { published, repair } = await bootUndone((ctx) => ctx.call('child', Order, 'free'));
+    expect([await repair(), published]).toEqual(['free', ['free', 'free']]);
+  });
+
+  it.each([
+    ['has made the job fail', (ctx: JobContext) => ctx.call('child', Pay, 'fails')],
+    [
+      'was stopped by the undo',
+      (ctx: JobContext) =>
+        Promise.race([ctx.call('child', Pay, 'waits'), ctx.waitForSignal('waiting', Waiting)]),
+    ],
+  ])('says beforehand that it replaces a child that %s', async (_, middle) => {
+    const { advice, preview } = await bootUndone(middle);
+    expect(await advice()).toContain(`the child job of step "child". ${CHECK_FIRST}`);
+    expect(await preview()).toEqual({ matched: 1, startOver: 1, atMostOnce: 1 });
   });
 });
 

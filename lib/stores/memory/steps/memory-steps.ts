@@ -8,6 +8,7 @@ import { type StepInfo, STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
+import { hasOnceWork } from '../../../store/rules/once-work.js';
 import {
   batchAfterCheck,
   batchAfterClose,
@@ -306,6 +307,16 @@ export class MemorySteps extends StepStore {
 
   override batchProgress(id: string): Promise<BatchProgress | undefined> {
     return this.session.run(() => this.#data.batches.progress(id));
+  }
+
+  override hasOnceWork(firstId: string, lastId: string): Promise<boolean> {
+    return this.session.run(() => {
+      for (const job of this.#data.jobs.all.from(({ id }) => id >= firstId)) {
+        if (job.id > lastId) break;
+        if (hasOnceWork(recordsOf(job))) return true;
+      }
+      return false;
+    });
   }
 
   /**

@@ -13,12 +13,15 @@ import {
   batchStateOf,
   type StoredBatch,
 } from '../../../store/rules/waits.js';
+import { hasOnceWork } from '../../../store/rules/once-work.js';
 import { openBatchesOf } from '../../../store/rules/workflows.js';
 import {
   BATCH_END,
   type BatchState,
   type CheckedBatches,
   type NewBatch,
+  ONCE,
+  STARTED,
   type StepStore,
 } from '../../../store/steps/step-store.js';
 import { newId } from '../../../support/randomness.js';
@@ -29,7 +32,7 @@ import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { idPrefixAt } from '../jobs/job-filter.js';
 import { type BatchDocument, batchesOf, topicOf } from './step-documents.js';
-import { recordsOf } from './step-log.js';
+import { LOGGED_JOB, readRecords, recordsOf } from './step-log.js';
 
 /** The number of open batches that one call of the periodic sweep checks. */
 const SWEEP_PAGE = 500;
@@ -163,6 +166,18 @@ export async function progressOfBatches(
     lookUpJobs(database, 'countedId', 'counts', countByStatus({ $in: [...LIVE.$in, 'failed', 'canceled'] })),
   ]);
   return batches.map((batch) => batchProgressOf(batch, jobsOf(batch)));
+}
+
+export async function hasOnceWorkIn(database: Database, firstId: string, lastId: string): Promise<boolean> {
+  // A note is either in the log of its job, or has been moved from there to the collection `step`.
+  const mayHaveNote = [
+    { 'stepLog.name': { $in: [STARTED, new RegExp(`^${ONCE}`)] } },
+    { movedEntries: { $gt: 0 } },
+  ];
+  const filter = { _id: { $gte: firstId, $lte: lastId }, $or: mayHaveNote };
+  for (const job of await database.jobs.find(filter, { projection: LOGGED_JOB }).toArray())
+    if (hasOnceWork(await readRecords(database, job))) return true;
+  return false;
 }
 
 /** Returns the ids of the batches that have not ended, oldest first, by the id of their parent job. */

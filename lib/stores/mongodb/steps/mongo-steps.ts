@@ -8,7 +8,14 @@ import { at } from '../../../support/input/shapes.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { deleteOfTenant } from '../jobs/delete-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
-import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } from './batches.js';
+import {
+  batchState,
+  checkBatches,
+  closeBatch,
+  hasOnceWorkIn,
+  openBatch,
+  progressOfBatches,
+} from './batches.js';
 import { fenceCommit, insertMarks } from './commit-marks.js';
 import { forkSource } from './copied-steps.js';
 import { changeInbox, checkInboxes, post } from './inboxes.js';
@@ -102,6 +109,7 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
       database.request('app', async () => (await batchesOf(database).deleteMany({ tenant })).deletedCount),
     batch: (id) => database.request('app', () => batchState(database, id)),
     batchProgress: (id) => database.request('app', async () => (await progressOfBatches(database, [id]))[0]),
+    hasOnceWork: (firstId, lastId) => database.request('app', () => hasOnceWorkIn(database, firstId, lastId)),
   };
 }
 

@@ -11,14 +11,14 @@ import type {
   JobQuery,
   WorkflowPage,
 } from '../../../store/jobs/job-control.js';
-import { NOTES, ONCE, STARTED } from '../../../store/steps/step-store.js';
+import { NOTES } from '../../../store/steps/step-store.js';
 import { conditionOn, keptFor, Parameters, tableOf, tablesOf } from '../query/find-jobs.js';
 import { indexScans, type PostgresSession } from '../session.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { matching, sourceOf } from './many-jobs.js';
 import { withTail } from '../sql/derived-ids.js';
 import { parseRows } from '../sql/statements.js';
-import { batchIn, hasRecord } from '../sql/step-facts.js';
+import { batchIn, hasRecord, isOnceNote } from '../sql/step-facts.js';
 
 type Found = Omit<FailedWorkflow, 'batches'> & {
   readonly batches?: readonly Pick<FailedWorkflow['batches'][number], 'id' | 'maxFailures'>[];
@@ -33,7 +33,7 @@ export async function failedWorkflows(
   const { schema } = session;
   const parameters = new Parameters(session.schema, session.offsetMs);
   const isFailedBatch = `r.kind = 'batch' and r.state = 'failed'`;
-  const orOnce = alsoOnce ? ` or r.name = '${STARTED}' or r.name like '${ONCE}%'` : '';
+  const orOnce = alsoOnce ? ` or ${isOnceNote('r')}` : '';
   const condition = `d.version > ${HASHED_KEYS_MARK} and ${conditionOn('dead', query, parameters)}
      and ${hasRecord(schema, 'd.id', onlyParents ? `(${isFailedBatch}${orOnce})` : 'true')}`;
   const source = sourceOf(query, after);

@@ -2,7 +2,7 @@
  * Contains the SQL conditions that read a job's step records, such as whether the job has compensations to run. Actions,
  * retention and `diagnose` share them, so that all three judge a workflow in the same way.
  */
-import { NOTES, ONCE } from '../../../store/steps/step-store.js';
+import { NOTES, ONCE, STARTED } from '../../../store/steps/step-store.js';
 
 /**
  * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
@@ -27,6 +27,10 @@ export const hasUnfinishedUndo = (schema: string, jobId: string): string =>
 export const firstCompensated = (schema: string, jobId: string): string => `(
   select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
      and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
+
+/** Returns an SQL condition that is true if the row `step` says that its job has started work with `atMostOnce`. */
+export const isOnceNote = (step: string): string =>
+  `(${step}.name = '${STARTED}' or ${step}.name like '${ONCE}%')`;
 
 /**
  * Returns an SQL condition that is true if the batch in the row `step` has `atMostOnce`, and keeps its outcome when its job

@@ -16,7 +16,7 @@ import {
 import { markable } from '../callers-transaction.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import { UNDO } from '../sql/job-codes.js';
-import { batchIn, hasRecord } from '../sql/step-facts.js';
+import { batchIn, hasRecord, isOnceNote } from '../sql/step-facts.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 
@@ -191,6 +191,18 @@ export async function progressOfBatches(
   ids: readonly string[],
 ): Promise<BatchProgress[]> {
   return (await session.planned(selectProgress, [[...ids]])).map(decodeProgress);
+}
+
+const selectOnceNote: MakeStatement = (schema) => ({
+  text: `select r.name from ${schema}.step r where r.job_id between $1::uuid and $2::uuid and ${isOnceNote('r')} limit 1`,
+});
+
+export async function hasOnceWork(
+  session: PostgresSession,
+  firstId: string,
+  lastId: string,
+): Promise<boolean> {
+  return (await session.planned(selectOnceNote, [firstId, lastId])).length > 0;
 }
 
 function decodeProgress(row: Row): BatchProgress {

@@ -5,7 +5,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { StepStore } from '../../../store/steps/step-store.js';
 import { removeBatches } from '../history/retention.js';
 import type { PostgresSession } from '../session.js';
-import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './batches.js';
+import { batchProgress, batchState, checkBatches, closeBatch, hasOnceWork, openBatch } from './batches.js';
 import { forkSource } from './copied-steps.js';
 import { changeInbox, checkInboxes, countUnread, post } from './inboxes.js';
 import { loadPage, loadRecords, loadResults } from './load-records.js';
@@ -48,5 +48,6 @@ export function postgresStepStore(session: PostgresSession): Required<StepStore<
     removeBatches: (tenant) => removeBatches(session, tenant),
     batch: (id) => batchState(session, id),
     batchProgress: (id) => batchProgress(session, id),
+    hasOnceWork: (firstId, lastId) => hasOnceWork(session, firstId, lastId),
   };
 }

@@ -246,6 +246,23 @@ export function describeUndo({ it, expect }: Cases): void {
     expect([await list(false), await list(true)]).toEqual([[], ids.slice(0, 2)]);
   });
 
+  it('hasOnceWork finds the notes of atMostOnce in a range of jobs, however many records follow them', async (scene) => {
+    const ids: string[] = [];
+    for (const name of ['plain', STARTED, 'plain', `${ONCE}publish`, 'plain']) {
+      const job = await scene.node.claimOne();
+      await write(scene, job, { records: [step(name, 0, { kind: 'note' })] });
+      for (let no = 1; no <= 3 * (ids.length - 1); no++)
+        await write(scene, job, { records: [step(`later ${no}`, no, { value: `"${'x'.repeat(1_800)}"` })] });
+      await scene.node.settle(job, { outcome: 'succeeded' });
+      ids.push(job.id);
+    }
+    const found: boolean[] = [];
+    for (const id of ids) found.push(await scene.steps.hasOnceWork(id, id));
+    expect(found).toEqual([false, true, false, true, false]);
+    const sorted = ids.toSorted();
+    expect(await scene.steps.hasOnceWork(sorted[0] ?? '', sorted.at(-1) ?? '')).toBe(true);
+  });
+
   it('failedWorkflows lists the records and the failed batches of failed jobs', async (scene) => {
     const [other, parent] = [await claimJobWithCompensation(scene), await scene.node.claimOne()];
     const { id } = await scene.steps.openBatch(newBatch({ parentId: parent.id, maxFailures: 2 }));
