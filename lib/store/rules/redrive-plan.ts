@@ -87,5 +87,5 @@ export function childrenToRunAgain(records: Iterable<StepOutline>): number {
     .reduce((sum, { value = '{}' }) => sum + ((JSON.parse(value) as { total?: number }).total ?? 0), 0);
 }
 
-const hasFailedJobs = ({ kind, value = '{}' }: StepOutline): boolean =>
+export const hasFailedJobs = ({ kind, value = '{}' }: StepOutline): boolean =>
   kind === 'batch' && Boolean((JSON.parse(value) as { failed?: number }).failed);

@@ -120,13 +120,22 @@ export class BatchSteps {
     }
   }
 
+  /** Checks again for work with `atMostOnce`, because a failed child may have been redriven since its batch was recorded. */
+  async noteRedrivenChildren(): Promise<void> {
+    for (const batch of this.replay.records.batchesWithFailedJobs())
+      await this.replay.busy(() => this.#writeOnceNote(batch.name, totalOf(batch)), 'own');
+  }
+
   /** Returns false if the batch has not ended. Its record stays open, so that a redrive enqueues the batch again. */
   async #noteStopped(name: string): Promise<boolean> {
     const end = await this.parts.node.batches.endOf(this.#idOf(name));
-    if (!end) return false;
-    const records = await this.#onceNotesOf(name, end.counts.total);
+    if (end) await this.#writeOnceNote(name, end.counts.total);
+    return end !== undefined;
+  }
+
+  async #writeOnceNote(name: string, total: number): Promise<void> {
+    const records = await this.#onceNotesOf(name, total);
     if (records.length > 0) await this.replay.write({ records });
-    return true;
   }
 
   /**
@@ -179,8 +188,7 @@ export class BatchSteps {
       const record = async (): Promise<EndedRecords | undefined> => {
         const ended = await read();
         if (!ended) return undefined;
-        const { total } = JSON.parse(ended[0].value ?? '') as Required<BatchNote>;
-        const notes = await this.#onceNotesOf(name, total);
+        const notes = await this.#onceNotesOf(name, totalOf(ended[0]));
         if (replay.isEnding) throw new Halt();
         answerNo ??= replay.answers.reserve();
         const [batch, result] = [{ ...ended[0], answerNo }, ended[1] && { ...ended[1], answerNo }];
@@ -220,4 +228,9 @@ export class BatchSteps {
   #idOf(name: string): string {
     return (this.replay.records.valueOf(name) as BatchNote).batchId;
   }
+}
+
+/** Returns the number of jobs in a batch that has ended. */
+function totalOf({ value = '' }: StepRecord): number {
+  return (JSON.parse(value) as Required<BatchNote>).total;
 }

@@ -5,7 +5,7 @@
  */
 import type { StepKind } from '../../jobs/definition/steps.js';
 import { ITEMS } from '../../jobs/values/copied-items.js';
-import { planRedrive } from '../../store/rules/redrive-plan.js';
+import { hasFailedJobs, planRedrive } from '../../store/rules/redrive-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
 import { isCopied } from '../../store/steps/copied-steps.js';
@@ -328,6 +328,11 @@ export class Records {
 
   succeededBatches(): StepRecord[] {
     return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'succeeded');
+  }
+
+  /** Returns the ended batches whose failed jobs an operator can still redrive. */
+  batchesWithFailedJobs(): StepRecord[] {
+    return [...this.#all.values()].filter((record) => hasFailedJobs(record) && !isCopied(record));
   }
 
   openBatches(): StepRecord[] {

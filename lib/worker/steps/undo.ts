@@ -136,6 +136,7 @@ export class Undo {
     const endOfWaits = records.endWaitsBesideUndo();
     if (endOfWaits) await this.#write(endOfWaits);
     await this.batches.stopAll();
+    await this.batches.noteRedrivenChildren();
     await this.#awaitEarlierExecutions();
     if (!this.hasSeenEnough && records.hasUndoableSteps()) await this.#replayHandler(invokeHandler);
     replay.answers.close();

@@ -4,6 +4,7 @@ import {
   defineJob,
   defineSignal,
   type JobContext,
+  type JobFailedError,
   type StepFailedError,
   UnrecoverableError,
 } from 'nestjs-ratchet';
@@ -189,6 +190,42 @@ describe('a redrive after a complete undo, with steps that have atMostOnce in a 
       async (ctx) => (await ctx.all('children', Pay, ['free', 'good'])).succeeded,
     );
     expect([await repair(), published.toSorted()]).toEqual([2, ['free', 'good']]);
+  });
+
+  it('keeps the caught failure of a child that has run such a step', async () => {
+    const { published, repair } = await bootUndone((ctx) =>
+      ctx.call('child', Pay, 'fails').catch(() => 'caught'),
+    );
+    expect([await repair(), published]).toEqual(['caught', ['fails']]);
+  });
+
+  it('keeps a caught call whose child has run such a step only after its own redrive', async () => {
+    const Late = defineJob('late');
+    let [isChildBroken, isParentBroken, transfers] = [true, true, 0];
+    const late = async (_: unknown, ctx: JobContext) => {
+      if (isChildBroken) throw new UnrecoverableError('broken');
+      await ctx.step('transfer', () => void (transfers += 1), ONCE);
+    };
+    const handler = async (ctx: JobContext) => {
+      await ctx.step('upload', () => undefined, { compensate: () => undefined });
+      const childId = await ctx
+        .call('child', Late, undefined)
+        .catch((error: unknown) => (error as JobFailedError).jobId);
+      await ctx.step('repair', async () => {
+        if (!isChildBroken) return;
+        isChildBroken = false;
+        await scheduler.redrive(String(childId));
+        await scheduler.handle(String(childId)).result();
+      });
+      if (isParentBroken) throw new UnrecoverableError('broken');
+    };
+    const { scheduler, start } = await bootFlow(apps, handler, { more: { late: [Late, late] } });
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain('broken');
+    isParentBroken = false;
+    await scheduler.redrive(job.id);
+    await scheduler.handle(job.id).result();
+    expect(transfers).toBe(1);
   });
 
   it('runs a child again that has run no such step', async () => {

@@ -31,8 +31,8 @@ import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { idPrefixAt } from '../jobs/job-filter.js';
-import { type BatchDocument, batchesOf, topicOf } from './step-documents.js';
-import { LOGGED_JOB, readRecords, recordsOf } from './step-log.js';
+import { type BatchDocument, batchesOf, stepId, stepRange, stepsOf, topicOf } from './step-documents.js';
+import { recordsOf } from './step-log.js';
 
 /** The number of open batches that one call of the periodic sweep checks. */
 const SWEEP_PAGE = 500;
@@ -168,15 +168,22 @@ export async function progressOfBatches(
   return batches.map((batch) => batchProgressOf(batch, jobsOf(batch)));
 }
 
+/** The pattern for the names of the notes that work with `atMostOnce` leaves. */
+const ONCE_NAME = `(${STARTED}$|${ONCE})`;
+
+/** The jobs are read before the collection `step`, so that a note is also found while it moves there from a log. */
 export async function hasOnceWorkIn(database: Database, firstId: string, lastId: string): Promise<boolean> {
-  // A note is either in the log of its job, or has been moved from there to the collection `step`.
-  const mayHaveNote = [
-    { 'stepLog.name': { $in: [STARTED, new RegExp(`^${ONCE}`)] } },
-    { movedEntries: { $gt: 0 } },
+  const onlyIds = { projection: { _id: 1 } };
+  const inLogs = { _id: { $gte: firstId, $lte: lastId }, 'stepLog.name': new RegExp(`^${ONCE_NAME}`) };
+  const range = { $gte: stepRange(firstId).$gte, $lt: stepRange(lastId).$lt };
+  const moved = { _id: { ...range, $regex: stepId('^\\S+', 'record', ONCE_NAME) } };
+  const found = [
+    ...(await database.jobs.find(inLogs, onlyIds).toArray()),
+    ...(await stepsOf(database).find(moved, onlyIds).toArray()),
   ];
-  const filter = { _id: { $gte: firstId, $lte: lastId }, $or: mayHaveNote };
-  for (const job of await database.jobs.find(filter, { projection: LOGGED_JOB }).toArray())
-    if (hasOnceWork(await readRecords(database, job))) return true;
+  // A later entry may have deleted the note.
+  for (const jobId of new Set(found.map(({ _id }) => _id.slice(0, firstId.length))))
+    if (hasOnceWork(await recordsOf(database, jobId))) return true;
   return false;
 }
 
