@@ -251,8 +251,10 @@ export function describeUndo({ it, expect }: Cases): void {
     for (const name of ['plain', STARTED, 'plain', `${ONCE}publish`, 'plain']) {
       const job = await scene.node.claimOne();
       await write(scene, job, { records: [step(name, 0, { kind: 'note' })] });
-      for (let no = 1; no <= 3 * (ids.length - 1); no++)
-        await write(scene, job, { records: [step(`later ${no}`, no, { value: `"${'x'.repeat(1_800)}"` })] });
+      // A store may keep the older records of a long job in another place.
+      const laterCount = ids.length < 2 ? 0 : 30;
+      for (let no = 1; no <= laterCount; no++)
+        await write(scene, job, { records: [step(`later ${no}`, no, { value: `"${'x'.repeat(400)}"` })] });
       await scene.node.settle(job, { outcome: 'succeeded' });
       ids.push(job.id);
     }
