@@ -86,14 +86,19 @@ export function isTransactional({ definition }: Job, { at }: Work): boolean {
 export function isUndo(facts: Facts, call: Call, job: Job): boolean {
   const executions = facts.executionsOf(job);
   const index = executions.findIndex(({ claimSeq }) => claimSeq === call.claimSeq);
+  const compensates = ({ works }: Call): boolean => works.some(({ undoes }) => undoes !== undefined);
+  const previous = executions[index - 1];
   return (
-    call.works.some(({ undoes }) => undoes !== undefined) ||
+    compensates(call) ||
+    // An undo that has waited for the retry of a compensation continues in the next execution.
+    (previous?.outcome === 'waited' &&
+      job.calls.some((each) => each.claimSeq === previous.claimSeq && compensates(each))) ||
     executions[index]?.outcome === 'undone' ||
     facts.history.samples.some(({ jobs }) => {
       const seen = jobs.get(job.id);
       return seen?.status === 'running' && seen.claimSeq === call.claimSeq && seen.isUndoing;
     }) ||
-    (job.definition.parts !== undefined && executions[index - 1]?.outcome === 'failed')
+    (job.definition.parts !== undefined && previous?.outcome === 'failed')
   );
 }
 
