@@ -81,17 +81,21 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     expect(fixture.runs.map(({ id }) => id)).toEqual(['kept']);
   });
 
-  it('is undone when a cut-off node registers again, and changes that other nodes made meanwhile are kept', async () => {
+  it('is undone when a cut-off node registers again, and the changes of a newer live node are kept', async () => {
     const handlers = { work: fixture.method() };
     const one = await fixture.node({ nodeId: 'one', handlers, schedules: [old, kept] });
     await one.runtime.start();
     const { sweep } = sweepOf(one);
-    await fixture.database.query("update ratchet.schedule set name = 'of a newer version' where id = 'kept'");
+    const renamed = annotated({ id: 'kept', expression: '@every 1h', name: 'of a newer version' });
+    const newer = await fixture.node({ nodeId: 'newer', handlers, schedules: [renamed] });
+    await newer.runtime.start();
     await fixture.database.query(
       "update ratchet.schedule set removed_at = now(), next_at = null, revision = nextval('ratchet.schedule_revision') where id = 'old'",
     );
     const registered = one.events.next('schedules_registered');
-    await fixture.database.query('with gone as (delete from ratchet.node) delete from ratchet.bucket');
+    await fixture.database.query(
+      "with gone as (delete from ratchet.node where id = 'one') delete from ratchet.bucket where node_id = 'one'",
+    );
     one.messages.newWork('default', 2);
     expect(await registered).toEqual({ created: [], changed: ['old'], unchanged: 0 });
     expect(await fixture.row('old')).toMatchObject({ removedAt: undefined, nextAt: expect.any(Date) });
