@@ -26,8 +26,9 @@ export async function findPosted(
     return inbox && signalsAhead !== undefined && waits?.length ? { id, inbox, waits, signalsAhead } : [];
   });
   if (requests.length === 0) return new Map();
+  // MongoDB 7.0 rejects a hint for `distinct`. Without one, the server still reads only one entry of the index for each inbox.
   const filter = { unread: { $in: requests.map(({ inbox }) => inbox) } };
-  const filled = new Set(await inboxesOf(database).distinct('unread', filter, { hint: 'unread' }));
+  const filled = new Set(await inboxesOf(database).distinct('unread', filter));
   const found = await fewAtATime(
     requests.filter(({ inbox }) => filled.has(inbox)),
     async ({ id, inbox: unread, waits, signalsAhead }) => {
