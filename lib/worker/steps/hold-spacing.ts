@@ -5,8 +5,8 @@
 import { HOLD_PACE } from '../../jobs/rules/outage.js';
 import { realTime } from '../../support/timing/clock.js';
 
-/** A replay that does not fit takes a few milliseconds, so a slot is free for most of this time. */
-const GAP_MS = 20;
+/** On a busy MongoDB, a node manages only about 50 such replays a second. A shorter gap would let a backlog form. */
+const GAP_MS = 50;
 
 export class HoldSpacing {
   #freeFromMs = -Infinity;

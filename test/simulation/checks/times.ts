@@ -187,7 +187,7 @@ function holdMs(facts: Facts, job: Job, last: RecordedExecution | undefined): nu
 }
 
 /**
- * A node puts each replay 20 ms after that of a job which it has just held. A hold that follows another outage begins with
+ * A node puts each replay 50 ms after that of a job which it has just held. A hold that follows another outage begins with
  * a plain snooze, which takes such a gap too.
  */
 function gapsMs(facts: Facts, { endedMs }: RecordedExecution): number {
@@ -200,7 +200,7 @@ function gapsMs(facts: Facts, { endedMs }: RecordedExecution): number {
           (outcome === 'snoozed' && job.calls.some((call) => call.claimSeq === claimSeq && call.misfit)),
       ),
   );
-  return 20 * (holds.filter((other) => Math.abs(other.endedMs - endedMs) < STEP_WAIT_MS).length - 1);
+  return 50 * (holds.filter((other) => Math.abs(other.endedMs - endedMs) < STEP_WAIT_MS).length - 1);
 }
 
 /** Returns how long a failed trial is snoozed at most. */
