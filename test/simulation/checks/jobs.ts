@@ -140,14 +140,17 @@ function mayHaveAwaitedStream(facts: Facts, { definition }: Job, { abort, node }
   );
 }
 
-/** The time limit begins before the handler. After a slow load of the steps, it can end while the context is restored. */
+/**
+ * The time limit begins before the handler. With a slow database, it can end while the context is restored, or while an undo
+ * stops the job's batches.
+ */
 function mayHaveTimedOutEarly(
   facts: Facts,
   { definition }: Job,
   { endedMs, node = '' }: RecordedExecution,
 ): boolean {
   const { timeoutMs, restoreMs, parts } = definition;
-  if (!timeoutMs || !restoreMs || !parts) return false;
+  if (!timeoutMs || !parts || !(restoreMs || parts.some(({ kind }) => kind === 'batch'))) return false;
   return !facts.isCalm(endedMs - timeoutMs, endedMs, node.split('.')[0]);
 }
 

@@ -203,8 +203,12 @@ function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Reques
   const hasNewerCall = facts
     .requests('enqueue')
     .some((call) => call.jobId === job.id && call.toMs + facts.toleranceMs >= later.createdMs!);
+  // A job with `history: 'drop'` leaves no record of when it has succeeded.
+  const hasEnded =
+    later.endings.some(({ atMs }) => atMs <= toMs) ||
+    (facts.wasDropped(later) && later.calls.some((call) => call.end === 'returned' && call.toMs <= toMs));
   return (
-    !(hasNewerCall && later.endings.some(({ atMs }) => atMs <= toMs)) &&
+    !(hasNewerCall && hasEnded) &&
     later.name === job.name &&
     later.plan.key === job.plan.key &&
     (!facts.workload.settings.tenancy || later.plan.tenant === job.plan.tenant) &&
