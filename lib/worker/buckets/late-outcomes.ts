@@ -11,7 +11,12 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { isFirstChild, mayBeAwaited } from '../../store/rules/interrupts.js';
-import { faultKindOf } from '../../store/faults/store-fault.js';
+import { faultKindOf, isOutage } from '../../store/faults/store-fault.js';
+import { realTime } from '../../support/timing/clock.js';
+import { faultDelayMs, retry } from '../../support/timing/retry.js';
+
+/** These attempts last for about a minute. By default, the successor of an interrupted job does not wait any longer. */
+const MAX_ATTEMPTS = 25;
 
 /**
  * Why a handler's result came too late to be recorded: the job was canceled, or its claim was lost. No cause is given
@@ -24,12 +29,13 @@ export function toLateOutcome({ id, claimSeq, outcome, error }: Settlement): Lat
 }
 
 /**
- * Saves the results of handlers that ended too late, for example after a timeout. These writes are best effort, because
- * the job's state is already recorded. They run one at a time, so that hundreds of them cannot block the connection for
- * other work.
+ * Saves the results of handlers that ended too late, for example after a timeout. The job's state is already recorded, but
+ * the successor of an interrupted job waits for such a write. So a write is retried while the database is unavailable. The
+ * writes run one at a time, so that hundreds of them cannot block the connection for other work.
  */
 export class LateOutcomes {
   readonly #logger: EngineLogger;
+  readonly #retries = new AbortController();
   #last: Promise<void> = Promise.resolve();
   #closed = false;
 
@@ -67,23 +73,29 @@ export class LateOutcomes {
     });
   }
 
-  /** Resolves when all late outcomes that were passed to `record` so far have been processed. */
+  /** Resolves when all late outcomes so far have been processed. This ends the retries, so that an outage does not delay a shutdown. */
   settled(): Promise<void> {
+    this.#retries.abort();
     return this.#last;
   }
 
   /** Stops writing. Late outcomes that are still queued are not sent to the database. */
   close(): void {
     this.#closed = true;
+    this.#retries.abort();
   }
 
   async #write(late: LateOutcome): Promise<boolean> {
+    const { signal } = this.#retries;
+    const send = () => this.store.recordLate(late);
+    const delayMs = (error: unknown, failures: number) =>
+      isOutage(error) && failures < MAX_ATTEMPTS ? faultDelayMs(failures) : undefined;
     try {
-      return await this.store.recordLate(late);
+      return await (signal.aborted ? send() : retry(send, { clock: realTime, delayMs, signal }));
     } catch (error) {
       // An unreachable database is logged elsewhere. A rejected write would be rejected every time, so log it only
       // once.
-      if (!this.#closed && ['fatal', 'bad_row'].includes(faultKindOf(error)))
+      if (!this.#closed && error !== signal.reason && ['fatal', 'bad_row'].includes(faultKindOf(error)))
         this.#logger.warn('LATE_OUTCOME_NOT_SAVED', {
           id: late.jobId,
           cause: withFullStop(errorMessage(error)),

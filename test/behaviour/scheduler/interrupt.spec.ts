@@ -1,5 +1,5 @@
 /** Tests `onConflict: 'interrupt'` on real nodes. */
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
   type JobContext,
@@ -8,8 +8,9 @@ import {
   RatchetEvents,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps, type Options } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { isVirtualTime, nowMs, sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { StoppedClock } from '../worker/pace-fixture.js';
@@ -67,6 +68,16 @@ function undoable(undo: () => unknown, policy?: JobPolicy, options?: Options) {
 }
 
 describe("onConflict: 'interrupt'", () => {
+  it("starts the successor soon, although the database was down when the old job's handler ended", async () => {
+    const { app, done, interrupt, mayEnd } = await stubborn();
+    const down = new StoreError('unavailable', 'down', undefined);
+    jest.spyOn(connectionOf(app).queue, 'recordLate').mockRejectedValueOnce(down).mockRejectedValueOnce(down);
+    await interrupt('b');
+    mayEnd.resolve();
+    await until(() => done.includes('b'));
+    expect(done).toEqual(['a', 'a ended', 'b']);
+  });
+
   it('aborts a running job, and starts the successor as soon as that handler has ended', async () => {
     const { app, scheduler, done, a, interrupt } = await running(async (ctx, did) => {
       did('a');
