@@ -5,7 +5,7 @@
 import { HOLD_PACE } from '../../jobs/rules/outage.js';
 import { realTime } from '../../support/timing/clock.js';
 
-/** On a busy MongoDB, a node manages only about 50 such replays a second. A shorter gap would let a backlog form. */
+/** A replay must take much less than this gap, even on a busy MongoDB. Otherwise the replays form a backlog. */
 const GAP_MS = 50;
 
 export class HoldSpacing {
