@@ -78,6 +78,19 @@ describe("onConflict: 'interrupt'", () => {
     expect(done).toEqual(['a', 'a ended', 'b']);
   });
 
+  it("does not delay a shutdown to retry the note that the old job's handler has ended", async () => {
+    const { app, done, interrupt, mayEnd } = await stubborn();
+    const down = new StoreError('unavailable', 'down', undefined);
+    const recordLate = jest.spyOn(connectionOf(app).queue, 'recordLate').mockRejectedValue(down);
+    await interrupt('b');
+    mayEnd.resolve();
+    await until(() => recordLate.mock.calls.length > 0);
+    const beganMs = nowMs();
+    await app.close();
+    if (isVirtualTime()) expect(nowMs() - beganMs).toBeLessThan(1_000);
+    expect(done).toEqual(['a', 'a ended']);
+  });
+
   it('aborts a running job, and starts the successor as soon as that handler has ended', async () => {
     const { app, scheduler, done, a, interrupt } = await running(async (ctx, did) => {
       did('a');
