@@ -92,13 +92,19 @@ describe('a node with many idle lanes', () => {
   });
 
   it('notices within the poll interval that its lanes were paused without a wakeup', async () => {
-    const { queue, producer } = await boot();
+    const { queue, peek, producer } = await boot();
     const paused = new Set<string>();
     const exchange = queue.exchange.bind(queue);
-    jest.spyOn(queue, 'exchange').mockImplementation(async (request) => {
+    const claims = jest.spyOn(queue, 'exchange').mockImplementation(async (request) => {
       const answer = await exchange(request);
       if (answer.paused) paused.add(request.bucket.lane);
       return answer;
+    });
+    // A claim from before the spy could report a pause unseen. That claim has ended once its lane polls again.
+    peek.mockClear();
+    await until(() => {
+      const polled = [...peek.mock.calls.flat(2), ...claims.mock.calls.map(([{ bucket }]) => bucket)];
+      return new Set(polled.map(({ lane }) => lane).filter((lane) => lane !== 'default')).size === LANES;
     });
     for (let lane = 0; lane < LANES; lane += 1) await producer.buckets.pauseLane(`lane-${lane}`);
     const pausedMs = monotonicMs();
